@@ -1,4 +1,8 @@
-//! The backends, and a description of how a loaded model is executed.
+//! The [`Backend`]s that a model can be loaded for, and [`Execution`], which tells users how a loaded model
+//! runs.
+//!
+//! A model runs either as a *plan*, which interprets one operator at a time on the engine's own kernels or on
+//! the burn library, or as a *columnar program*, which is compiled from the whole graph.
 
 use std::{fmt, str::FromStr};
 
@@ -87,6 +91,7 @@ impl FromStr for Backend {
         if name == Backend::Wgpu.name() {
             return Err(Error::NoGpuSupport.into());
         }
+
         let error = types::Error::invalid(format!("no backend `{name}`"));
         Err(match types::nearest(name, names()) {
             Some(near) => error.hint(format!("did you mean `{near}`?")),
@@ -136,15 +141,20 @@ impl fmt::Display for Execution {
             return write!(f, "{backend}: row by row, because {dependence}");
         }
         let Executor::Plan { obstacle } = executor else { return write!(f, "{backend}: columnar program") };
+
         let plural = if *burn == 1 { "" } else { "s" };
         if *backend != Backend::Native {
             return write!(f, "{backend}: {burn} operator{plural} on burn, {native} on native kernels");
         }
+
         write!(f, "{backend}: operator by operator")?;
         if *burn > 0 {
             write!(f, " ({burn} operator{plural} on burn-ndarray)")?;
         }
-        obstacle.iter().try_for_each(|obstacle| write!(f, ", because {obstacle}"))
+        if let Some(obstacle) = obstacle {
+            write!(f, ", because {obstacle}")?;
+        }
+        Ok(())
     }
 }
 
@@ -164,7 +174,8 @@ mod tests {
     #[cfg(not(feature = "gpu"))]
     #[test]
     fn a_backend_that_the_build_lacks_names_its_feature() {
-        let text = "backend `wgpu` is not built into this binary (build it with `cargo build --release --features gpu`, \
+        let text = "backend `wgpu` is not built into this binary (build it with \
+            `cargo build --release --features gpu`, \
             or use `native` or `ndarray`)";
         assert_eq!("wgpu".parse::<Backend>().unwrap_err().to_string(), text);
         assert_eq!(types::Error::from(Backend::Wgpu.ready().unwrap_err()).to_string(), text);

@@ -41,9 +41,11 @@ pub(super) struct Boosted {
 }
 
 impl Boosted {
+    /// Builds the graph: the trees, then the division and the link function if the model has them.
     pub(super) fn decoded(self) -> Decoded {
         let targets = self.ensemble.targets;
         let link = self.link;
+
         let mut chain = Chain::new(self.dtype, self.columns);
         chain.push(TREES, &[], Some(("ensemble", Attribute::Ensemble(Arc::new(self.ensemble)))));
         if let Some(divisor) = self.divisor {
@@ -54,6 +56,7 @@ impl Boosted {
         if let Some(link) = link {
             chain.push(LINK, &[], Some(("link", Attribute::Link(link))));
         }
+
         let mut shape = vec![rows()];
         if targets > 1 && link != Some(Link::Argmax) {
             shape.push(Dim::Fixed(targets));

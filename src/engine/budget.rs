@@ -1,4 +1,5 @@
-//! Memory and work budgets for running and loading a model.
+//! Memory and work budgets for running and loading a model, so that a faulty or hostile file fails with an
+//! error instead of exhausting the process.
 //!
 //! The budget is thread-local, like tokio's cooperative budget, because allocations happen far below the
 //! interpreter. Code charges the budget before it allocates or computes. Without an active budget there is no
@@ -98,6 +99,7 @@ impl Budget {
 impl Drop for Budget {
     fn drop(&mut self) {
         STATE.set(self.before);
+        // Budgets nest, and the thread keeps its permit until the outermost one ends.
         if self.before.permits.is_none() {
             permit::release();
         }
@@ -124,8 +126,11 @@ fn grow(bytes: usize) -> Result<(), Reason> {
     if bytes > left() {
         return Err(no_memory(bytes));
     }
+
     let state = STATE.get();
-    state.permits.into_iter().for_each(permit::acquire);
+    if let Some(permits) = state.permits {
+        permit::acquire(permits);
+    }
     STATE.set(State { granted: state.memory, ..state });
     Ok(())
 }

@@ -1,4 +1,7 @@
-//! Inspection of a model file, whether or not the engine can run it.
+//! Decodes a model file of any format, and summarises it.
+//!
+//! [`Decoded`] is the first step of loading a model. [`Contents`] stops after that step, so that a file can
+//! be inspected even if the engine cannot run its operators.
 
 use std::collections::BTreeMap;
 
@@ -43,6 +46,8 @@ pub(super) struct Decoded {
 }
 
 impl Decoded {
+    /// Decodes a file. A kind of file that is often mistaken for a model, such as a pickle, gets its own
+    /// error.
     pub(super) fn of(bytes: &[u8], format: Format, limits: &Limits) -> Result<Decoded, Error> {
         // A safetensors file starts with a length, which may look like any magic number, followed by JSON.
         if (format != Format::Burn || bytes.get(8) != Some(&b'{'))
@@ -50,6 +55,7 @@ impl Decoded {
         {
             return Err(Error::decode(format, what));
         }
+
         match format {
             Format::Onnx => {
                 let graph = onnx::decode(bytes, limits)?;
@@ -102,6 +108,7 @@ impl Contents {
     pub fn read(bytes: &[u8], format: Format, limits: &Limits) -> Result<Contents, Error> {
         let _budget = Budget::of_file(bytes.len(), limits);
         let decoded = Decoded::of(bytes, format, limits)?;
+
         let summary = decoded.summary(bytes.len());
         let Decoded { graph, .. } = decoded;
         Ok(Contents {

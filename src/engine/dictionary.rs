@@ -9,7 +9,8 @@ pub(crate) struct Dictionary {
     long: HashMap<String, u32>,
 }
 
-/// The first and the last bytes of a string, which overlap, and its length.
+/// The first and the last bytes of a string, which may overlap, and its length. Together they cover every
+/// byte of a string of at most 16 bytes, so different strings never pack to the same value.
 type Packed = (u64, u64, u8);
 
 #[inline(always)]

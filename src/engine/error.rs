@@ -1,4 +1,5 @@
-//! The engine's error type.
+//! The errors of loading and running a model, and their conversion to the error type that users see, which
+//! adds a hint at the remedy.
 
 use embergrid_types as types;
 
@@ -125,8 +126,11 @@ impl From<Error> for types::Error {
             Error::Limit { .. } => {
                 types::Error::invalid(message).hint("raise the limit if the file is trusted")
             }
-            Error::Invalid { place, .. } if place.ends_with(&format!(":{TOKENIZE})")) => types::Error::invalid(message)
-                .hint("check [text] in the manifest, and take the tokenizer.json that belongs to the model"),
+            Error::Invalid { place, .. } if place.ends_with(&format!(":{TOKENIZE})")) => {
+                types::Error::invalid(message).hint(
+                    "check [text] in the manifest, and take the tokenizer.json that belongs to the model",
+                )
+            }
             Error::Invalid { .. } => types::Error::invalid(message).hint("export the model again"),
             Error::Input { .. } => {
                 types::Error::invalid(message).hint("`embergrid model show` lists a model's inputs")
@@ -135,7 +139,8 @@ impl From<Error> for types::Error {
             Error::NoGpuSupport => types::Error::invalid(message)
                 .hint("build it with `cargo build --release --features gpu`, or use `native` or `ndarray`"),
             Error::Device { .. } => types::Error::unavailable(message).hint(
-                "install the GPU's Vulkan driver, or `mesa-vulkan-drivers` to compute on the CPU; or use `native`",
+                "install the GPU's Vulkan driver, or `mesa-vulkan-drivers` to compute on the CPU; or use \
+                 `native`",
             ),
             Error::Panic { .. } => types::Error::internal(message),
         }

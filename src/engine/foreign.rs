@@ -1,9 +1,13 @@
 //! Recognises, by their magic bytes, files that are often mistaken for a supported model.
+//!
+//! This runs before a file is decoded, so that the user is told "it is a pickle" and what to do about it,
+//! instead of getting a parser's error.
 
 /// Describes the file and suggests a remedy; `None` if it may be a supported model.
 pub(super) fn recognize(bytes: &[u8]) -> Option<&'static str> {
     let head = bytes.get(..512).unwrap_or(bytes).trim_ascii_start();
     let begins = |with: &[u8]| head.get(..with.len()).is_some_and(|head| head.eq_ignore_ascii_case(with));
+
     let known: [(&[&[u8]], &str); 11] = [
         (
             &[b"\x80\x02", b"\x80\x03", b"\x80\x04", b"\x80\x05"],
@@ -11,7 +15,8 @@ pub(super) fn recognize(bytes: &[u8]) -> Option<&'static str> {
         ),
         (
             &[b"PK\x03\x04"],
-            "it is a zip archive, as PyTorch and Keras write: load it in Python, and pass the model to `grid.deploy`",
+            "it is a zip archive, as PyTorch and Keras write: load it in Python, and pass the model to \
+             `grid.deploy`",
         ),
         (
             &[b"\x89HDF"],
@@ -19,11 +24,13 @@ pub(super) fn recognize(bytes: &[u8]) -> Option<&'static str> {
         ),
         (
             &[b"x\x01", b"x\x5e", b"x\x9c", b"x\xda", b"BZh", b"\xfd7zXZ", b"\x04\x22\x4d\x18"],
-            "it is compressed, as joblib's pickles are: unpack it, or load it in Python and pass the model to `grid.deploy`",
+            "it is compressed, as joblib's pickles are: unpack it, or load it in Python and pass the model \
+             to `grid.deploy`",
         ),
         (
             &[b"CBM1"],
-            "it is in CatBoost's native format: save it with `save_model(.., format=\"onnx\")`, which takes only models without categorical features",
+            "it is in CatBoost's native format: save it with `save_model(.., format=\"onnx\")`, which takes \
+             only models without categorical features",
         ),
         (&[b"\x1f\x8b"], "it is compressed by gzip: unpack it"),
         (&[b"version https://git-lfs"], "it is a Git LFS pointer, not the file itself: run `git lfs pull`"),
@@ -34,13 +41,15 @@ pub(super) fn recognize(bytes: &[u8]) -> Option<&'static str> {
         ),
         (
             &[b"binf"],
-            "it is in XGBoost's old binary format: load it with XGBoost 3.0 or older, and save it as model.json",
+            "it is in XGBoost's old binary format: load it with XGBoost 3.0 or older, and save it as \
+             model.json",
         ),
         (
             &[b"{\"name\": \"tree\"", b"{\"name\":\"tree\"", b"{\"name\":\"lightgbm\""],
             "it is a LightGBM JSON dump: save the model with the Booster's `save_model` as model.txt",
         ),
     ];
+
     known.into_iter().find(|(heads, _)| heads.iter().any(|with| begins(with))).map(|(_, what)| what)
 }
 

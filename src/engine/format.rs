@@ -1,4 +1,4 @@
-//! The formats of model files.
+//! The formats of model files: their names in a model's directory, and how a file's format is detected.
 
 use std::{fmt, path::Path};
 

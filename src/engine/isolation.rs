@@ -1,4 +1,9 @@
 //! Finds models whose outputs for a row depend on the other rows of its batch, and has them run row by row.
+//!
+//! Unrelated rows are scored together, so a model that divides by the maximum of its input, for example,
+//! would give a row different scores in different batches. Some operators are known to do this. Any other
+//! model is *probed*: a few made-up rows run alone, together, and next to outliers, and their outputs are
+//! compared.
 
 use std::fmt;
 
@@ -52,6 +57,7 @@ impl Model {
         if matches!(self.columnar, Some(Ok(_))) || self.runs_row_by_row() {
             return;
         }
+
         self.batch_dependence = if self.summary.operators.contains_key("ai.onnx:DynamicQuantizeLinear") {
             Some(BatchDependence::DynamicQuantization)
         } else {
@@ -64,14 +70,18 @@ impl Model {
         self.batch_dependence.is_some()
     }
 
+    /// Whether the ordinary rows of the probes get other outputs in a batch than alone.
     fn differs_in_batch(&self, row: &[Tensor]) -> bool {
         let probes = PROBES
             .map(|(rows, outlier)| Vec::from_iter(row.iter().map(|row| varied_rows(row, rows, outlier))));
         let [ordinary, with_outliers @ ..] =
             probes.each_ref().map(|probe| Vec::from_iter(probe.iter().map(Tensor::view)));
+
         // A model may refuse values that it was not trained with, which says nothing about batches.
         let Ok(alone) = self.run_apart(ORDINARY, &ordinary, &mut |_, _| {}) else { return false };
+
         let differs = |alone: &Tensor, together: &Tensor| compare(together, alone, TOLERANCE).1.is_err();
+        // The ordinary rows come first, so only the start of the batch's output is compared.
         let starts_otherwise = |(alone, all): (&Tensor, &Tensor)| {
             all.data.len() < alone.data.len()
                 || differs(
@@ -79,6 +89,7 @@ impl Model {
                     &Tensor { shape: alone.shape.clone(), data: all.data.cycled(alone.data.len()) },
                 )
         };
+
         let Ok(together) = self.run(&ordinary) else { return true };
         alone.iter().zip(&together).any(|(alone, together)| differs(alone, together))
             || with_outliers
@@ -99,6 +110,7 @@ fn varied_rows(row: &Tensor, rows: usize, outlier: i32) -> Tensor {
         .clone()
         .enumerate()
         .map(|(at, bit)| i32::from(bit) * if at / width < ORDINARY { 1 } else { outlier });
+
     let data = match row.dtype() {
         DType::F32 => Data::F32(floats.collect()),
         DType::F64 => Data::F64(floats.map(f64::from).collect()),

@@ -77,9 +77,9 @@ pub struct Model {
     plan: Plan,
     /// The columnar program, or the obstacle to it; `None` if none was attempted.
     columnar: Option<Result<columnar::Program, String>>,
-    /// By output and element.
+    /// The margins that have exact Shapley values, indexed by output and then by element.
     margins: Vec<Vec<shapley::Margin>>,
-    /// By input: see [`Model::example`].
+    /// One entry per input: see [`Model::example`].
     examples: Vec<Option<Data>>,
     /// Set at load for texts and images, and otherwise by [`Model::isolate_rows`].
     batch_dependence: Option<BatchDependence>,
@@ -91,26 +91,31 @@ impl Model {
         let backend = options.backend.unwrap_or(Backend::default_for(format));
         backend.ready()?;
         let options = &Options { backend: Some(backend), ..*options };
+
         let _budget = Budget::of_file(bytes.len(), &options.limits);
         let decoded = Decoded::of(bytes, format, &options.limits)?;
         let mut summary = decoded.summary(bytes.len());
         let mut graph = decoded.graph;
+
         budget::settle(graph.bytes());
         passes::run(&mut graph, options)?;
         summary.steps = graph.operators().into_iter().map(|op| op.name.clone()).collect();
         // The passes have dropped unused weights.
         let weight_bytes = graph.bytes();
         budget::settle(weight_bytes);
+
         // The plan and the columnar program share their packed weights.
         let cache = operators::WeightCache::default();
         let plan = plan::build(&graph, options, &cache)?;
         let kernel_bytes = budget::alive().saturating_sub(weight_bytes);
         let is_attempted = options.columnar && backend == Backend::Native;
         let columnar = is_attempted.then(|| columnar::compile(&graph, &plan, options, &cache)).transpose()?;
+
         // Last, so that it takes only what is left of the budget.
         let margins = shapley::margins(&graph, options);
         let (inputs, outputs) = ports(&graph);
         let examples = processing::examples(&graph, options);
+
         Ok(Model {
             inputs,
             outputs,
@@ -172,7 +177,10 @@ impl Model {
 
     /// `len` elements for a trial run of an input: its [example](Self::example), or else zeros.
     pub fn trial_data(&self, input: usize, len: usize) -> Data {
-        self.example(input).map_or_else(|| Data::zeros(self.inputs[input].dtype, len), |it| it.cycled(len))
+        match self.example(input) {
+            Some(example) => example.cycled(len),
+            None => Data::zeros(self.inputs[input].dtype, len),
+        }
     }
 
     /// The size of its weights and operators in bytes. Constants that loading has computed can make it far
@@ -254,6 +262,7 @@ impl Model {
         }
     }
 
+    /// Runs the plan on one row at a time, and joins the outputs.
     fn run_apart(
         &self,
         rows: usize,

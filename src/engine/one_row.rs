@@ -1,5 +1,7 @@
-//! Runs a model that was exported with a batch size of 1, or whose rows must be isolated, on several rows,
-//! one at a time.
+//! Runs a model on a batch one row at a time, and joins the outputs.
+//!
+//! Two kinds of model need this: those that were exported with a fixed batch size of 1, and those whose rows
+//! must be *isolated*, because they would influence each other's outputs in a batch.
 
 use super::{
     Dim, Error, Port, Tensor, TensorView, budget,
@@ -7,8 +9,7 @@ use super::{
     tensor::each_data,
 };
 
-/// The number of rows, if there are several, and they must be isolated or all inputs declare a batch size
-/// of 1.
+/// The number of rows, if the batch must be run row by row; `None` if it can run as a whole.
 pub(super) fn rows(ports: &[Port], given: &[TensorView<'_>], is_isolated: bool) -> Option<usize> {
     let rows = *given.first()?.shape().first()?;
     let is_for_one = |port: &Port| port.shape.first() == Some(&Dim::Fixed(1));
@@ -29,6 +30,7 @@ pub(super) fn run(
         let outputs = run(&views)?;
         budget::hold(outputs.iter().map(|output| output.view().bytes()).sum())
             .map_err(|reason| Error::Run { node: "the model".to_owned(), reason })?;
+
         if joined.is_empty() {
             joined = outputs;
             continue;
@@ -43,6 +45,9 @@ pub(super) fn run(
             each_data!(&mut all.data, data => data.extend_from_slice(output.view().like(data).unwrap_or_default()));
         }
     }
+
+    // Each shape is still that of one row. A leading 1 becomes the number of rows; otherwise the rows are a
+    // new first dimension.
     for tensor in &mut joined {
         match tensor.shape.first_mut() {
             Some(first @ 1) => *first = rows,

@@ -1,4 +1,5 @@
-//! A model's inputs and outputs: named, typed tensors.
+//! The declarations of a model's inputs and outputs (its *ports*), and the checks of a run's tensors against
+//! them.
 
 use std::fmt;
 
@@ -12,7 +13,7 @@ use super::{
 pub enum Dim {
     /// Always this size.
     Fixed(usize),
-    /// A symbolic size, equal wherever the name recurs. The batch dimension is usually one.
+    /// A symbolic size, equal wherever the name recurs. The batch dimension is usually of this kind.
     Named(String),
     /// Any size.
     Unknown,
@@ -100,6 +101,7 @@ pub(super) fn check(ports: &[Port], given: &[TensorView<'_>]) -> Result<(), Erro
             given: reason,
         });
     }
+
     for (port, view) in ports.iter().zip(given) {
         let fits = |(dim, size): (&Dim, &usize)| !matches!(dim, Dim::Fixed(fixed) if fixed != size);
         let shape = view.shape();
@@ -108,6 +110,8 @@ pub(super) fn check(ports: &[Port], given: &[TensorView<'_>]) -> Result<(), Erro
         if view.dtype() != port.dtype || !shape_fits {
             return Err(mismatch(port, port.text(), format!("{} {shape:?}", view.dtype())));
         }
+
+        // Check for overflow first, so that the plain product cannot wrap.
         let count = shape.iter().try_fold(1_usize, |count, &size| count.checked_mul(size.max(1)));
         if count.is_none() || shape.iter().product::<usize>() != view.len() {
             return Err(mismatch(port, format!("{shape:?} elements"), format!("{} elements", view.len())));

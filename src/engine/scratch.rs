@@ -1,4 +1,5 @@
-//! Thread-local scratch memory, reused between calls.
+//! Thread-local scratch memory for kernels. It is reused between calls, so that running a model does not
+//! allocate its temporary buffers each time.
 
 use std::cell::RefCell;
 
@@ -18,6 +19,7 @@ pub(crate) fn with<T: Pod, R>(len: usize, work: impl FnOnce(&mut [T]) -> R) -> R
     let bytes = len * size_of::<T>();
     let reused = BUFFERS.with_borrow_mut(Vec::pop).filter(|buffer| buffer.len() >= bytes);
     let mut buffer = reused.unwrap_or_else(|| allocate(bytes));
+
     let result = work(cast_slice_mut(&mut buffer[..bytes]));
     if buffer.len() <= MAX_RETAINED_BYTES {
         BUFFERS.with_borrow_mut(|buffers| buffers.push(buffer));

@@ -17,8 +17,8 @@ macro_rules! vectorized {
 
 pub(crate) use vectorized;
 
-/// The bound makes the closure an `FnOnce`. Any other kind is called through a shim that is not inlined, and
-/// runs as SSE2.
+/// Runs `work` with the widest instruction set. The bound makes the closure an `FnOnce`: any other kind is
+/// called through a shim that is not inlined, and runs as SSE2.
 #[inline(always)]
 pub(crate) fn dispatch<R>(work: impl FnOnce() -> R) -> R {
     Arch::new().dispatch(work)

@@ -16,14 +16,18 @@ impl Model {
     /// count them.
     pub fn split(&self, inputs: &[Tensor], max_rows: usize) -> Option<Vec<Vec<Tensor>>> {
         let rows = *inputs.first()?.shape.first().filter(|rows| **rows > max_rows)?;
+
         let ports = || self.inputs.iter().chain(&self.outputs).map(|Port { shape, .. }| shape.first());
         let counts_rows = ports().all(|first| matches!(first, Some(Dim::Named(_) | Dim::Unknown)))
             || ports().all(|first| first == Some(&Dim::Fixed(1)));
+        if !counts_rows || !inputs.iter().all(|input| has_rows(&input.view(), rows)) {
+            return None;
+        }
+
         let part = |start| {
             inputs.iter().map(|input| cut(&input.view(), start..rows.min(start + max_rows))).collect()
         };
-        (counts_rows && inputs.iter().all(|input| has_rows(&input.view(), rows)))
-            .then(|| (0..rows).step_by(max_rows).map(part).collect())
+        Some((0..rows).step_by(max_rows).map(part).collect())
     }
 }
 

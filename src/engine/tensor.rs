@@ -1,4 +1,8 @@
 //! Tensors as they enter and leave a model: a shape and plain, owned or borrowed elements.
+//!
+//! [`DType`], [`Data`] and [`TensorView`] have one variant per element type, and are generated from the
+//! single list in `element_types!`. The `each_*` macros evaluate one expression for whichever variant is
+//! present.
 
 use std::fmt;
 

@@ -1,4 +1,7 @@
 //! Matrix transposition, in SIMD blocks if the CPU has AVX2.
+//!
+//! Tensors are row-major, but a columnar program stores each element of a row as a column with one value (a
+//! *lane*) per row. Its inputs pass through [`to_columns`], and its outputs through [`to_rows`].
 
 use pulp::bytemuck::Pod;
 
@@ -20,6 +23,7 @@ pub(crate) fn transpose<'a, T: Pod>(
             },
         );
     }
+
     for number in 0..rows {
         for (column, value) in row(number)[..columns].iter().enumerate() {
             out[column * stride + number] = *value;
@@ -36,6 +40,7 @@ pub(crate) fn to_columns<T: Pod>(rows: &[T], width: usize, columns: &mut [T], la
             column.zip(rows.as_chunks::<WIDTH>().0).for_each(|(value, row)| *value = row[index]);
         }
     }
+
     match (width, lanes) {
         (1, _) | (_, 1) => columns[..rows.len()].copy_from_slice(rows),
         (2, _) => deinterleave::<T, 2>(rows, columns, lanes),
@@ -53,6 +58,7 @@ pub(crate) fn to_rows<T: Pod>(columns: &[T], lanes: usize, rows: &mut [T], width
             *row = std::array::from_fn(|index| columns[index][lane]);
         }
     }
+
     match (width, lanes) {
         (1, _) | (_, 1) => rows.copy_from_slice(&columns[..rows.len()]),
         (2, _) => interleave::<T, 2>(columns, lanes, rows),
@@ -82,12 +88,14 @@ mod avx {
         assert!(columns >= 4 && rows >= ROWS, "there is a whole block");
         // A stride that cannot overflow lets the compiler check the bounds once for a block.
         let stride = u32::try_from(stride).expect("a tile is small") as usize;
+
         for block in 0..rows.div_ceil(ROWS) {
             let top = (block * ROWS).min(rows - ROWS);
             let mut lines = [&[][..]; ROWS];
             for (number, line) in lines.iter_mut().enumerate() {
                 *line = &row(top + number)[..columns];
             }
+
             // Indexing chunks, unlike slicing at an offset, leaves no bounds check on the rows in this loop.
             for chunk in 0..columns / 4 {
                 let row = |number: usize| &lines[number].as_chunks::<4>().0[chunk];

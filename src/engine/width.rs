@@ -1,5 +1,7 @@
-//! Tensors by the width of their elements. Code that only moves elements is compiled for six types instead of
-//! thirteen.
+//! Views tensors by the width of their elements, to reduce code size.
+//!
+//! An operator that only moves elements does not care whether 32 bits are a float or an integer. It sees all
+//! numbers as unsigned integers, and so is compiled for six types instead of thirteen.
 
 use bytemuck::{allocation::cast_vec, cast_slice};
 

@@ -1,4 +1,6 @@
-//! A process-wide counting semaphore for large runs and loads.
+//! A process-wide counting semaphore that limits how many threads use much memory at once. The budget
+//! acquires a permit when a run or a load of a model outgrows `Limits::small_memory`, and releases it at the
+//! end.
 //!
 //! A thread holds at most one permit and waits for nothing else while it does, so waiting cannot deadlock.
 //! Waiting instead of failing makes the outcome of a run independent of concurrent runs.

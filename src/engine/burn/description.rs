@@ -1,4 +1,8 @@
-//! The description of a module's layers, stored in the file's metadata.
+//! Parses and validates the description of a burn module's layers.
+//!
+//! burn, a deep learning library, saves only the weights of a module. The training program therefore lists
+//! the layers as TOML in the metadata of the safetensors file, and the engine builds its graph from that
+//! list.
 
 use std::collections::BTreeSet;
 
@@ -163,11 +167,13 @@ impl Description {
         let outline: Outline = read_toml(&place, text).map_err(unreadable_at)?;
         let kinds: Vec<String> = outline.layers.into_iter().map(|layer| layer.kind).collect();
         refuse_unknown(&kinds)?;
+
         let mut description: Description = read_toml(&place, text).map_err(unreadable_at)?;
         if description.format != FORMAT {
             let reason = format!("{place}: expected format = {FORMAT}, got {}", description.format);
             return Err(unreadable(reason));
         }
+
         description.kinds = kinds;
         description.check()?;
         Ok(description)
@@ -184,6 +190,7 @@ impl Description {
         if self.layers.is_empty() {
             return refuse("layer description", "`layers` is empty");
         }
+
         for (index, layer) in self.layers.iter().enumerate() {
             let wrong = match layer {
                 Layer::BatchNorm { epsilon, .. } | Layer::LayerNorm { epsilon, .. }
@@ -222,6 +229,7 @@ fn refuse_unknown(kinds: &[String]) -> Result<(), Error> {
     if unknown.is_empty() {
         return Ok(());
     }
+
     let reason = |kind: &&String| match nearest(kind, KINDS) {
         Some(near) => format!("burn:{kind}: unknown layer kind: did you mean `{near}`?"),
         None => format!("burn:{kind}: unknown layer kind"),

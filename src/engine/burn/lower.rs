@@ -1,4 +1,8 @@
-//! Lowers the layers to the operators that an ONNX export of the same network would contain.
+//! Builds the graph of a model that was trained with burn, from the description of its layers and its
+//! weights.
+//!
+//! The layers run in sequence on a `[rows, width]` matrix. Each is lowered to the operators that an ONNX
+//! export of the same network would contain, so the rest of the engine need not know the format.
 
 use std::collections::BTreeSet;
 
@@ -26,12 +30,14 @@ pub(super) fn graph(
         stack.place = description.place(index);
         stack.layer(layer)?;
     }
+
     let unread: Vec<String> =
         weights.names().filter(|name| !stack.read.contains(*name)).map(|name| format!("`{name}`")).collect();
     if !unread.is_empty() {
         let reason = format!("no layer reads {}", unread.join(", "));
         return Err(Error::invalid("layer description", reason));
     }
+
     let shape = matrix(stack.width);
     let output = Output { value: stack.top, name: description.output.name.clone(), shape, labels: None };
     let mut graph = stack.graph;
@@ -142,11 +148,13 @@ impl<'w> Stack<'w> {
         }
     }
 
+    /// Like `find_row`, for a tensor that the layer requires.
     fn row(&mut self, name: &str, part: &str) -> Result<Vec<f32>, Error> {
         let missing = |stack: &Self| stack.weights.missing(&format!("{name}.{part}"), &stack.place);
         self.find_row(name, part)?.ok_or_else(|| missing(self))
     }
 
+    /// Reads the elements of the tensor with this full name, and records that it is used.
     fn take(&mut self, full: String) -> Result<Vec<f32>, Error> {
         let count = self.weights.shape(&full).unwrap_or_default().iter().product::<usize>();
         // Several layers may read the same tensor.
@@ -165,6 +173,7 @@ impl<'w> Stack<'w> {
         let Some(shape) = self.weights.shape(&full) else {
             return Err(self.weights.missing(&full, &self.place));
         };
+
         let shape = shape.to_vec();
         let (inputs, outputs, expected) = match (layout, shape.as_slice()) {
             (Layout::Row, &[inputs, outputs]) => (inputs, outputs, format!("[{}, ..]", self.width)),
@@ -172,6 +181,7 @@ impl<'w> Stack<'w> {
             (_, shape) => return Err(self.misfit(&full, shape, "a matrix")),
         };
         if inputs != self.width {
+            // If the transposed matrix would fit, the description probably names the wrong layout.
             let other = if layout == Layout::Row { "col" } else { "row" };
             let turned =
                 if outputs == self.width { format!(": is its layout \"{other}\"?") } else { String::new() };
@@ -180,6 +190,7 @@ impl<'w> Stack<'w> {
         if outputs == 0 {
             return Err(self.misfit(&full, &shape, "at least one output"));
         }
+
         let weights = Tensor::new(shape, Data::F32(self.take(full)?));
         self.width = outputs;
         let mut inputs = vec![self.top, self.graph.add_constant(format!("{name}.weight"), weights)];
@@ -198,6 +209,7 @@ impl<'w> Stack<'w> {
         let beta = self.row(name, "beta")?;
         let mean = self.row(name, "running_mean")?;
         let variance = self.row(name, "running_var")?;
+
         let columns = gamma.iter().zip(beta).zip(mean.iter().zip(variance));
         let (factors, summands) = columns
             .map(|((&gamma, beta), (&mean, variance))| {
@@ -205,6 +217,7 @@ impl<'w> Stack<'w> {
                 (factor as f32, (f64::from(beta) - f64::from(mean) * factor) as f32)
             })
             .unzip();
+
         self.with_constant("Mul", Tensor::f32([self.width], factors));
         self.with_constant("Add", Tensor::f32([self.width], summands));
         Ok(())
@@ -213,6 +226,7 @@ impl<'w> Stack<'w> {
     fn layer_norm(&mut self, name: &str, epsilon: f64) -> Result<(), Error> {
         let gamma = self.row(name, "gamma")?;
         let beta = self.find_row(name, "beta")?;
+
         let mean = self.mean(self.top);
         let centred = self.node("Sub", &[self.top, mean], vec![]);
         let squares = self.node("Mul", &[centred, centred], vec![]);
@@ -220,6 +234,7 @@ impl<'w> Stack<'w> {
         self.with_number("Add", epsilon as f32);
         self.apply("Sqrt", vec![]);
         self.top = self.node("Div", &[centred, self.top], vec![]);
+
         self.with_constant("Mul", Tensor::f32([self.width], gamma));
         if let Some(beta) = beta {
             self.with_constant("Add", Tensor::f32([self.width], beta));

@@ -1,5 +1,8 @@
-//! The safetensors format: the header's length, a JSON header (the name, type, shape and offsets of each
-//! tensor), then the data of all tensors.
+//! Reads the safetensors file in which a burn model stores its weights.
+//!
+//! The format is the header's length as a little-endian `u64`, a JSON header (the name, type, shape and
+//! offsets of each tensor), then the data of all tensors. The whole header is validated first; a tensor is
+//! converted to `f32` when a layer asks for it.
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},
@@ -63,6 +66,7 @@ impl<'a> Weights<'a> {
             return Err(unreadable("the file is empty"));
         }
         Error::limit("the number of bytes of the file", bytes.len(), limits.bytes)?;
+
         let Some((length, rest)) = bytes.split_first_chunk::<8>() else {
             return Err(unreadable("the file is too short: it is truncated or not a safetensors file"));
         };
@@ -73,6 +77,7 @@ impl<'a> Weights<'a> {
             ));
         };
         Error::limit("the number of bytes of the header", header.len(), HEADER)?;
+
         let header: Header = serde_json::from_slice(header)
             .map_err(|error| unreadable(format!("invalid safetensors header: {error}")))?;
         check_sizes(&header.tensors, limits)?;
@@ -165,9 +170,11 @@ fn check_sizes(tensors: &BTreeMap<String, Info>, limits: &Limits) -> Result<(), 
     Error::limit("the number of elements of all weights", parameters, limits.parameters)
 }
 
+/// Checks that the tensors' byte ranges have the right sizes and exactly cover the `length` bytes of data.
 fn check_places(tensors: &BTreeMap<String, Info>, length: usize) -> Result<(), Error> {
     let mut order: Vec<(&String, &Info)> = tensors.iter().collect();
     cold_sort_by_key(&mut order, |(_, info)| info.data_offsets);
+
     let mut taken = 0;
     for (name, info) in order {
         let place = || format!("tensor `{name}`");
@@ -188,6 +195,7 @@ fn check_places(tensors: &BTreeMap<String, Info>, length: usize) -> Result<(), E
         };
         return Err(Error::invalid(place(), reason));
     }
+
     if taken < length {
         return Err(unreadable(format!("{} bytes follow the last tensor", length - taken)));
     }

@@ -1,4 +1,7 @@
-//! Dead code elimination and memory allocation: a result's columns are reused after its last reader.
+//! The last step of compiling a columnar program: dead code elimination and memory allocation.
+//!
+//! Each instruction writes its result to a range of columns in one working buffer. One pass in program order
+//! assigns these ranges, and reuses a range once its last reader has run, which keeps the buffer small.
 //!
 //! Removing a dead instruction also removes its checks: an invalid index is not reported if no output depends
 //! on it.
@@ -15,6 +18,7 @@ use super::{
 pub(super) fn allocate(instructions: &mut Vec<Instruction>, outputs: &mut [Output]) -> usize {
     let mut reads = count_reads(instructions, outputs);
     let is_used: Vec<bool> = reads.iter().map(|reads| *reads > 0).collect();
+
     // Free lists by size. The most recently freed block is the most likely to be in the cache.
     let mut free: HashMap<usize, Vec<usize>> = HashMap::new();
     let mut end = 0;
@@ -25,6 +29,8 @@ pub(super) fn allocate(instructions: &mut Vec<Instruction>, outputs: &mut [Outpu
         let start = free.get_mut(&size).and_then(Vec::pop).unwrap_or(end);
         layout.place = start..start + size;
         end = end.max(layout.place.end);
+
+        // Operands are freed only after the result is placed, so the two never overlap.
         for span in &mut layout.operands {
             relocate(span, earlier);
             let source = span.instruction as usize;
@@ -35,7 +41,10 @@ pub(super) fn allocate(instructions: &mut Vec<Instruction>, outputs: &mut [Outpu
             }
         }
     }
-    outputs.iter_mut().for_each(|output| relocate(&mut output.span, instructions));
+
+    for output in outputs {
+        relocate(&mut output.span, instructions);
+    }
     let mut is_used = is_used.into_iter();
     instructions.retain(|_| is_used.next() == Some(true));
     end
@@ -44,15 +53,22 @@ pub(super) fn allocate(instructions: &mut Vec<Instruction>, outputs: &mut [Outpu
 /// The use count of each result, counting outputs and live instructions.
 fn count_reads(instructions: &[Instruction], outputs: &[Output]) -> Vec<usize> {
     let mut reads = vec![0; instructions.len()];
-    outputs.iter().for_each(|output| reads[output.span.instruction as usize] += 1);
+    for output in outputs {
+        reads[output.span.instruction as usize] += 1;
+    }
+
+    // Going backwards, the count of an instruction is final by the time it is visited.
     for (index, instruction) in instructions.iter().enumerate().rev() {
         if reads[index] > 0 {
-            instruction.layout.operands.iter().for_each(|span| reads[span.instruction as usize] += 1);
+            for span in &instruction.layout.operands {
+                reads[span.instruction as usize] += 1;
+            }
         }
     }
     reads
 }
 
+/// Makes a span relative to the working memory instead of the result that it refers to.
 fn relocate(span: &mut Span, instructions: &[Instruction]) {
     let source = &instructions[span.instruction as usize].layout;
     span.start += (source.place.start * source.precision.density()) as u32;

@@ -1,5 +1,11 @@
-//! The program under construction. Each module of [`kernels`](super::kernels) adds the methods that emit its
-//! instructions.
+//! A columnar program under construction.
+//!
+//! The program computes a *tile* of rows at a time. A *column* holds one element for each row of the tile,
+//! and a row's position in it is its *lane*. Lowering rules pass [`Term`]s (columns or constants) to the
+//! builder, which appends an instruction and returns the columns of its result. Each module of
+//! [`kernels`](super::kernels) adds the methods that emit its instructions.
+//!
+//! `None` means that the program would be too large, or cannot represent a value.
 
 use foldhash::HashMap;
 use pulp::bytemuck::Pod;
@@ -21,6 +27,7 @@ const MAX_WIDTH: usize = 1 << 16;
 const CACHE_BYTES: usize = 32 << 10;
 /// The maximum working memory of a tile.
 const MAX_MEMORY_BYTES: usize = 4 << 20;
+/// The maximum number of rows in a tile.
 const MAX_LANES: usize = 256;
 
 #[derive(Default)]
@@ -47,7 +54,9 @@ pub(crate) struct Math<'a> {
 
 /// Reserves budget for a tensor of `terms` terms.
 pub(super) fn reserve(terms: usize) -> Option<()> {
-    (terms <= MAX_WIDTH).then_some(())?;
+    if terms > MAX_WIDTH {
+        return None;
+    }
     budget::hold(terms * size_of::<Term>()).ok()
 }
 
@@ -80,6 +89,7 @@ impl Builder {
         }
     }
 
+    /// Adds a string to the program's list, and returns its index as a constant.
     pub(super) fn text(&mut self, text: Text) -> Option<Term> {
         let bytes = if let Text::Constant(text) = &text { text.len() } else { 0 };
         budget::hold(size_of::<Text>() + bytes).ok()?;
@@ -117,6 +127,7 @@ impl Builder {
         operands.iter().map(|terms| self.operand(terms, precision)).collect()
     }
 
+    /// Appends an instruction whose operands are already columns, and returns the columns of its result.
     pub(super) fn push(
         &mut self,
         operands: SmallVec<[Span; 2]>,
@@ -124,23 +135,31 @@ impl Builder {
         precision: Precision,
         kernel: Kernel,
     ) -> Option<Vec<Term>> {
-        (width > 0).then_some(())?;
+        if width == 0 {
+            return None;
+        }
         reserve(width)?;
         budget::hold(size_of::<Instruction>()).ok()?;
+
         let columns = width + operands.iter().map(|span| span.len as usize).sum::<usize>();
         self.footprint = self.footprint.max(columns * size_of::<f64>() / precision.density());
         self.cost.work += columns * budget::COMPUTED;
+
         let instruction = self.instructions.len() as u32;
         let layout = Layout { operands, place: 0..0, width, precision };
         self.instructions.push(Instruction { operator: self.operator.clone(), kernel, layout });
         Some((0..width as u32).map(|index| Term::Column(Column { instruction, index, precision })).collect())
     }
 
+    /// Allocates the working memory and chooses the size of a tile.
     pub(super) fn finish(mut self, mut outputs: Vec<Output>, limits: Limits) -> Option<Program> {
         let columns = allocate(&mut self.instructions, &mut outputs);
+
+        // A tile has the largest power of two of lanes that suits both the cache and the memory limit.
         let cached = CACHE_BYTES.checked_div(self.footprint)?.clamp(self.min_lanes.max(BLOCK), MAX_LANES);
-        let lanes =
-            1 << MAX_MEMORY_BYTES.checked_div(columns * size_of::<f64>())?.min(cached).checked_ilog2()?;
+        let affordable = MAX_MEMORY_BYTES.checked_div(columns * size_of::<f64>())?;
+        let lanes = 1 << affordable.min(cached).checked_ilog2()?;
+
         let Builder { instructions, texts, cost, min_rows, .. } = self;
         (lanes >= BLOCK).then_some(Program {
             instructions,

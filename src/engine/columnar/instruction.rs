@@ -1,4 +1,8 @@
-//! Instructions at run time: a kernel, and the locations of its operands in the working memory.
+//! The instructions of a columnar program at run time: a kernel, and the locations of its operands.
+//!
+//! A program computes a [`Tile`] of rows at a time, in one buffer of working memory. The buffer is divided
+//! into *columns*, each of which holds one element for every row; a row's position in a column is its *lane*.
+//! The buffer is typed as `f64`, and two `f32` columns fit into the space of one `f64` column.
 
 use std::ops::Range;
 
@@ -8,7 +12,7 @@ use smallvec::SmallVec;
 use super::Precision;
 use crate::{TensorView, tensor::Element};
 
-/// Computes a result in the working memory, or bails out.
+/// Computes a result in the working memory. `None` *bails out*: the interpreter then runs the batch instead.
 pub(super) type Kernel = Box<dyn Fn(&Tile<'_>, &Layout, &mut [f64]) -> Option<()> + Send + Sync>;
 
 pub(super) struct Instruction {
@@ -36,6 +40,7 @@ impl Span {
     }
 }
 
+/// The locations of an instruction's operands and result in the working memory.
 pub(super) struct Layout {
     pub(super) operands: SmallVec<[Span; 2]>,
     /// The result's location, in `f64` columns. It overlaps no operand.
@@ -53,11 +58,13 @@ impl Layout {
         memory: &'a mut [f64],
         lanes: usize,
     ) -> ([&'a [I]; N], &'a mut [O]) {
+        // Cut the result out of the memory. Each operand lies entirely before it or after it.
         let (rest, after) = memory.split_at_mut(self.place.end * lanes);
         let skipped = size_of_val(rest) / size_of::<I>();
         let (before, result) = rest.split_at_mut(self.place.start * lanes);
         let before: &[I] = cast_slice(before);
         let after: &[I] = cast_slice(after);
+
         let mut operands = [&[][..]; N];
         for (operand, span) in operands.iter_mut().zip(&self.operands[..N]) {
             let Range { start, end } = span.elements(lanes);

@@ -6,10 +6,10 @@
 //! load: reshapes, slices and most casts cost nothing, and a run allocates only its outputs. A single row is
 //! a tile of one lane.
 //!
-//! The [plan](crate::plan) remains the definition of every operator. A graph that cannot be [lowered](lower)
-//! has no program, and a program that meets an unusual value (an index out of range, a huge integer) *bails
-//! out*: the plan runs the batch and reports any error. `None` means one of these two throughout this module;
-//! [`compile`] turns it into a reason.
+//! The [plan](crate::plan), the interpreter that runs one operator at a time, remains the definition of every
+//! operator. A graph that cannot be [lowered](lower) has no program, and a program that meets an unusual
+//! value (an index out of range, a huge integer) *bails out*: the plan runs the batch and reports any error.
+//! `None` means one of these two throughout this module; [`compile`] turns it into a reason.
 
 mod allocate;
 mod builder;
@@ -83,11 +83,14 @@ impl Program {
         if !is_batch || self.pads_too_much(rows) {
             return None;
         }
+
+        // A large run needs one of the process's memory permits, and holds it until `large` is dropped.
         let bytes = self.bytes_within_limits(rows, inputs)?;
         let large = (bytes > self.limits.small_memory).then(|| Budget::new(&self.limits));
         if large.is_some() {
             budget::check_memory(bytes).ok()?;
         }
+
         let mut results: Vec<_> = self.outputs.iter().map(|output| output.allocate(rows)).collect();
         scratch::with(self.columns * self.lanes_for(rows), |memory| {
             let mut first = 0;
@@ -98,6 +101,7 @@ impl Program {
                     (instruction.kernel)(&tile, &instruction.layout, memory)?;
                     finished(&instruction.operator, RanOn::Native);
                 }
+
                 for (output, result) in self.outputs.iter().zip(&mut results) {
                     output.store(&tile, memory, result)?;
                 }
@@ -108,6 +112,7 @@ impl Program {
         })
     }
 
+    /// The number of lanes of the next tile, when `rows` rows remain.
     fn lanes_for(&self, rows: usize) -> usize {
         if rows < MIN_TILE_ROWS { 1 } else { rows.next_multiple_of(BLOCK).min(self.lanes) }
     }
@@ -116,6 +121,7 @@ impl Program {
     fn pads_too_much(&self, rows: usize) -> bool {
         /// A step of the plan has the overhead of this many multiplications, and this many more for each row.
         const OVERHEAD: (usize, usize) = (5_000, 500);
+
         // Running a row on its own costs about twice as much as a lane of a tile.
         let wasted = match rows % BLOCK {
             single @ ..MIN_TILE_ROWS => single.saturating_sub(1),
@@ -131,6 +137,7 @@ impl Program {
             texts * inputs.iter().filter_map(TensorView::longest_text).fold(longest_text, usize::max);
         let working = self.columns * self.lanes_for(rows) * size_of::<f64>();
         let bytes = rows.saturating_mul(output_bytes + text_bytes).saturating_add(working);
+
         let fits = rows.saturating_mul(widest) <= self.limits.elements
             && rows.saturating_mul(work + text_bytes) <= self.limits.work
             && bytes <= self.limits.memory;

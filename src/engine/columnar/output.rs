@@ -1,4 +1,8 @@
-//! The outputs of a program: columns are written back as rows.
+//! The outputs of a columnar program.
+//!
+//! The program computes a *tile* of rows at a time and stores it column by column, with integers, booleans
+//! and string indices as floats. After each tile, [`Output::store`] transposes the columns of an output back
+//! to rows, converts them to the output's type and appends them to the result tensor.
 
 use pulp::bytemuck::{Pod, cast_slice};
 
@@ -13,6 +17,7 @@ use crate::{
     transpose::to_rows,
 };
 
+/// The columns that hold one output of the model, and the form of its tensor.
 pub(super) struct Output {
     pub(super) span: Span,
     dtype: DType,
@@ -28,6 +33,7 @@ impl Output {
         if symbol.row_run() != symbol.len() {
             return None;
         }
+
         let Symbol { dtype, ref shape, batch, .. } = *symbol;
         let terms = builder.terms(symbol)?;
         builder.cost.output_bytes += terms.len() * dtype.size();
@@ -36,6 +42,7 @@ impl Output {
             builder.cost.output_bytes += terms.len() * size_of::<&str>();
             builder.cost.texts += terms.len();
         }
+
         let axis = batch.map(|batch| batch.axis).or((shape.first() == Some(&1)).then_some(0));
         Some(Output {
             span: builder.operand(&terms, Precision::computing(dtype))?,
@@ -53,6 +60,7 @@ impl Output {
             None if rows > 1 => shape.insert(0, rows),
             None => {}
         }
+
         let len = rows * self.span.len as usize;
         if self.dtype == DType::Str {
             return CowTensor::Borrowed { shape, strings: Vec::with_capacity(len) };
@@ -62,6 +70,7 @@ impl Output {
         CowTensor::Owned(Tensor { shape, data })
     }
 
+    /// Appends the tile's rows to `result`.
     pub(super) fn store<'a>(
         &self,
         tile: &Tile<'a>,
@@ -90,6 +99,7 @@ impl Output {
         let integer =
             |value: f64| (value + INTEGER_BIAS).to_bits().wrapping_sub(INTEGER_BIAS.to_bits()) as i64;
         let width = self.span.len as usize;
+
         match data {
             Data::F32(data) => to_rows(singles(), tile.lanes, self.grow(tile, data), width),
             Data::F64(data) => to_rows(doubles(), tile.lanes, self.grow(tile, data), width),

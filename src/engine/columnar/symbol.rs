@@ -1,4 +1,8 @@
-//! Symbolic tensors: for each element of one row, the column or constant that will hold its value.
+//! Symbolic tensors, the values that a graph is evaluated on while it is compiled to a columnar program.
+//!
+//! A [`Symbol`] describes a tensor for one row of the batch. For each element it has a [`Term`]: a constant,
+//! or the *column* that will hold this element for many rows at run time. An operator that only moves
+//! elements therefore just reorders terms. The [`BatchAxis`] records where the rows are in the real tensor.
 
 use std::sync::Arc;
 

@@ -41,12 +41,14 @@ fn open() -> Result<Burn<Wgpu>, String> {
         WgpuInitError::AdapterUnavailable { .. } => "no Vulkan device was found".to_owned(),
         other => other.to_string(),
     })?;
+
     let info = setup.adapter.get_info();
     // GPUs implement few functions for 64-bit floats.
     let device = Burn::<Wgpu>::new(BurnDevice::Wgpu(named), &[DType::F64]);
     if !device.supports(DType::F32) {
         return Err(format!("{} does not support 32-bit floats", info.name));
     }
+
     tracing::info!(device = %info.name, driver = %info.driver, "models run on this device");
     Ok(device)
 }

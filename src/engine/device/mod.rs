@@ -1,7 +1,8 @@
-//! burn's backends behind an object-safe trait, so that nothing else in the engine is generic over a backend.
+//! The backends of burn, a tensor library that computes on the CPU or a GPU, behind an object-safe trait, so
+//! that nothing else in the engine is generic over a backend.
 //!
 //! [`Device`] is a small set of primitives, implemented once for all backends in [`generic`]. Kernels use it
-//! through [`DeviceTensor`], which charges the budget for each primitive before it runs.
+//! through [`DeviceTensor`], which charges each primitive to the run's memory and work budget before it runs.
 //!
 //! A tensor on a device has at least one element, one to [`MAX_RANK`] dimensions and row-major layout.
 //! burn-ndarray panics on many operations otherwise.

@@ -1,4 +1,8 @@
-//! Tensors on a device, and the accounting for every primitive that runs there.
+//! [`DeviceTensor`], through which operators compute on a backend of the burn library.
+//!
+//! burn allocates and computes without limits, and panics on operands that it does not support. So each
+//! method works out the shape of its result, charges the thread's memory and work budget for it, and only
+//! then calls the device. [`Fault::Unsupported`] tells the caller that a native kernel may still succeed.
 
 use std::{ops::Range, sync::Arc};
 
@@ -111,7 +115,9 @@ impl DeviceTensor {
         primitive: &dyn Fn(&dyn Device) -> Option<Handle>,
     ) -> Result<Self, Fault> {
         DeviceTensor::check(self.device, shape, dtype)?;
+
         let bytes = count(shape).saturating_mul(dtype.size());
+        // On the native backend the operator has charged the work itself.
         if !std::ptr::addr_eq(self.device, super::native()) {
             budget::work(CALL_WORK)?;
             budget::computed(count(shape))?;
@@ -119,6 +125,7 @@ impl DeviceTensor {
         // The reshape below restores row-major layout, which may take a copy.
         budget::check_memory(bytes.saturating_add(scratch.max(bytes)))?;
         budget::add(bytes);
+
         let result = primitive(self.device).ok_or(NO_PRIMITIVE)?;
         let handle = self.device.rearrange(Movement::Reshape(&stored(shape)), &result).ok_or(NO_PRIMITIVE)?;
         Ok(DeviceTensor { device: self.device, handle, shape: shape.to_vec(), dtype })
@@ -129,6 +136,7 @@ impl DeviceTensor {
         if count(shape) != self.len() {
             return Err(format!("cannot reshape {:?} to {shape:?}", self.shape).into());
         }
+
         let handle = match stored(shape) {
             same if same == stored(&self.shape) => Arc::clone(&self.handle),
             other => self.device.rearrange(Movement::Reshape(&other), &self.handle).ok_or(NO_PRIMITIVE)?,
@@ -151,6 +159,7 @@ impl DeviceTensor {
         if count(shape) == self.len() {
             return self.reshape(shape);
         }
+
         let x = self.with_rank(shape.len())?;
         x.compute((shape, x.dtype), 0, &|device| device.rearrange(Movement::Expand(shape), &x.handle))
     }
@@ -188,11 +197,13 @@ impl DeviceTensor {
 
     /// The slices at these indices along an axis, which must be within bounds.
     pub(crate) fn select(&self, axis: usize, indices: &[usize]) -> Result<Self, Fault> {
+        // Consecutive indices are a range, which avoids the cost per index.
         if let Some(&first) = indices.first()
             && indices.is_sorted_by(|a, b| a + 1 == *b)
         {
             return self.narrow(axis, first..first + indices.len());
         }
+
         let shape = self.resized(axis, indices.len())?;
         let cost = indices.len().saturating_mul(INDEX_COST);
         budget::work(cost)?;
@@ -207,6 +218,7 @@ impl DeviceTensor {
             [only] => return Ok(only.clone()),
             [first, ..] => first,
         };
+
         parts.iter().try_for_each(|part| first.check_type(part))?;
         let shape = first.resized(axis, parts.iter().map(|part| part.shape[axis]).sum())?;
         let handles: Vec<&Handle> = parts.iter().map(|part| &part.handle).collect();
@@ -218,6 +230,7 @@ impl DeviceTensor {
         self.check_type(updates)?;
         let x = self.reshape(&[self.len()])?;
         let updates = updates.reshape(&[offsets.len()])?;
+
         budget::computed(offsets.len())?;
         let scratch = self.bytes().saturating_add(2 * size_of_val(offsets));
         let scatter = |device: &dyn Device| device.scatter(op, &x.handle, offsets, &updates.handle);
@@ -246,6 +259,7 @@ impl DeviceTensor {
         let alive = budget::alive();
         ops.iter().try_fold(self.clone(), |x, op| {
             let result = x.unary(*op)?;
+            // The previous intermediate result is about to be dropped, so only this one stays charged.
             budget::settle(alive.saturating_add(result.bytes()));
             Ok(result)
         })
@@ -263,10 +277,12 @@ impl DeviceTensor {
     pub(crate) fn binary(&self, op: Binary, other: &Self) -> Result<Self, Fault> {
         self.check_type(other)?;
         let shape = broadcast(&self.shape, &other.shape)?;
-        let (left, right) = match self.shape == other.shape {
-            true => (self.clone(), other.clone()),
-            false => (self.with_rank(shape.len())?, other.with_rank(shape.len())?),
+        let (left, right) = if self.shape == other.shape {
+            (self.clone(), other.clone())
+        } else {
+            (self.with_rank(shape.len())?, other.with_rank(shape.len())?)
         };
+
         let is_test = matches!(op, Binary::Equal | Binary::Less | Binary::LessOrEqual);
         let dtype = if is_test { DType::Bool } else { self.dtype };
         self.compute((&shape, dtype), 0, &|device| device.binary(op, &left.handle, &right.handle))
@@ -282,8 +298,10 @@ impl DeviceTensor {
         self.compute((&shape, yes.dtype), 0, &|device| device.choose(&mask.handle, &yes.handle, &no.handle))
     }
 
+    /// Reduces, accumulates or normalises along one axis.
     pub(crate) fn along(&self, op: AlongAxis, axis: usize) -> Result<Self, Fault> {
         use AlongAxis::*;
+        // `copies` is the temporary memory that burn needs, in multiples of this tensor.
         let (size, dtype, copies) = match op {
             Sum | Mean | Prod => (1, self.dtype, 0),
             Max | Min => (1, self.dtype, 3),
@@ -292,6 +310,7 @@ impl DeviceTensor {
             Softmax | LogSoftmax => (self.shape[axis], self.dtype, 3),
         };
         let shape = self.resized(axis, size)?;
+
         budget::computed(self.len() * copies.max(1))?;
         // Apart from reductions of contiguous lanes, these take a view of each slice along the axis.
         if matches!(op, Prod | CumSum | CumProd) || axis + 1 < shape.len() {
@@ -313,6 +332,7 @@ impl DeviceTensor {
     ) -> Result<Self, Fault> {
         check_rank(&self.shape)?;
         others.iter().flatten().try_for_each(|other| self.check_type(other))?;
+
         let others = others.iter().map(|other| Some(&other.as_ref()?.handle));
         let inputs: Vec<_> = [Some(&self.handle)].into_iter().chain(others).collect();
         let scratch = scratch.saturating_add(count(shape)).saturating_mul(self.dtype.size());

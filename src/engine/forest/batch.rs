@@ -1,5 +1,9 @@
-//! Batch evaluation: either one row through eight trees at a time, or a tile of rows through one tree at a
-//! time.
+//! Evaluates a compiled forest on a batch of rows.
+//!
+//! A few rows are evaluated one by one, each through eight trees at a time. More rows are cut into *tiles* of
+//! [`TILE`] rows, which pass through one tree at a time while its nodes are in the cache. Either way, the
+//! compared features are first copied into *slots*, a traversal yields the *payload* of a leaf (its weight,
+//! or an index of its weights), and a [`Fold`] accumulates the weights of each target.
 
 use smallvec::SmallVec;
 
@@ -32,6 +36,7 @@ pub(super) struct Batch<'a, X> {
     pub(super) out: (&'a mut [X], Strides),
 }
 
+/// Evaluates the batch with the code for the forest's aggregate function.
 pub(super) fn sum<X: Scalar, I: Index>(forest: &Forest<X>, flat: &Flat<X, I>, batch: Batch<'_, X>) {
     match forest.aggregate {
         _ if forest.targets == 0 => {}
@@ -62,6 +67,7 @@ fn fold_row<X: Scalar, I: Index, F: Fold<X>>(forest: &Forest<X>, flat: &Flat<X, 
     let mut row = SmallVec::<[[X; 1]; 64]>::new();
     row.resize(forest.slots.count(), [X::LEAST]);
     forest.slots.load(batch.x, 1, &mut row);
+
     let mut sums: SmallVec<[F::Sum; 16]> = forest.base.iter().map(|base| F::start(*base)).collect();
     sums.resize(flat.leaves.width(forest.targets), F::start(0.0));
     let row = row.as_flattened();
@@ -77,6 +83,7 @@ fn fold_row<X: Scalar, I: Index, F: Fold<X>>(forest: &Forest<X>, flat: &Flat<X, 
         let [leaf] = descend(&flat.cells, [root.cell as usize], root.depth, |_, slot| row[slot]);
         flat.leaves.add::<X, F>(eights.len() * LANES + lane, leaf, sums);
     }
+
     let (out, to) = batch.out;
     for (target, (sum, base)) in sums.iter().zip(&forest.base).enumerate() {
         out[target * to.column] = F::end(*sum, *base, flat.trees.len());
@@ -96,9 +103,11 @@ fn fold_tile<X: Scalar, F: Fold<X>>(forest: &Forest<X>, leaves: &Leaves, trees: 
                 (0..rows).for_each(|row| sums[target * at.column + row * at.row] = F::start(*base));
             }
         }
+
         traverse(forest, x, rows, &mut |tree, reached| leaves.add_tile::<X, F>(tree, reached, rows, sums));
         for (target, base) in forest.base.iter().enumerate() {
-            let (sums, out) = (&sums[target * at.column..], &mut out[target * to.column..]);
+            let sums = &sums[target * at.column..];
+            let out = &mut out[target * to.column..];
             let end = |sum| F::end(sum, *base, trees);
             match (at.row, to.row) {
                 (1, 1) => out[..rows].iter_mut().zip(sums).for_each(|(out, sum)| *out = end(*sum)),
@@ -138,9 +147,11 @@ fn each_tree<X: Scalar, I: Index>(
         if is_binned {
             vectorized!(flat.binned.prepare(tile, registers));
         }
+
         let mut leaves = [X::LEAST; TILE];
         for ((tree, root), small) in flat.trees.iter().enumerate().zip(flat.small.iter()) {
             let cells = &flat.cells[root.cell as usize..];
+            // Try QuickScorer, then the binned kernel. A tree that neither handles is descended node by node.
             let is_done = small.is_some_and(|small| rows > TILE / 2 && small.reach(cells, tile, &mut leaves))
                 || is_binned && vectorized!(flat.binned.reach(tree, registers, &mut leaves));
             if !is_done && rows > TILE / 2 {

@@ -1,5 +1,8 @@
 //! Trees evaluated bottom-up on one byte per row, without gathers.
 //!
+//! A *tile* is a group of 64 rows that are evaluated together, and a *slot* is one of the features that the
+//! trees compare. A leaf's *payload* is its weight, or an index of its weights.
+//!
 //! Each feature of a tile is replaced by its bin: the number of the forest's thresholds below it. A split is
 //! then a comparison and a blend of 64 bytes, which selects for each row the leaf that its left or right
 //! child has selected. Children may be shared, so a category set costs only one split per edge. The cost
@@ -82,14 +85,16 @@ enum Child {
 }
 
 impl<X: Scalar> Draft<X> {
-    /// None if the tree is too large.
+    /// Merges the identical subtrees of the tree in `cells`. Returns `None` if the tree is too large.
     fn of<I: Index>(cells: &[Cell<X, I>], max_splits: usize) -> Option<Draft<X>> {
         let mut draft = Draft::default();
         let mut known = HashMap::default();
         let mut nodes = vec![Child::Leaf(0); cells.len()];
+
+        // Children follow their parents in `cells`, so going backwards visits them first.
         for (at, cell) in cells.iter().enumerate().rev() {
-            let (slot, children) =
-                (index(cell.slot), cell.left(at).map(|left| [nodes[left], nodes[left + 1]]));
+            let slot = index(cell.slot);
+            let children = cell.left(at).map(|left| [nodes[left], nodes[left + 1]]);
             nodes[at] =
                 *known.entry((slot, cell.threshold.into().to_bits(), children)).or_insert_with(|| {
                     match children {
@@ -103,7 +108,9 @@ impl<X: Scalar> Draft<X> {
                         }
                     }
                 });
-            (draft.leaves.len() <= BYTE && draft.splits.len() <= max_splits).then_some(())?;
+            if draft.leaves.len() > BYTE || draft.splits.len() > max_splits {
+                return None;
+            }
         }
         Some(draft)
     }
@@ -130,6 +137,7 @@ impl<X: Scalar> Binned<X> {
             }
         };
         let drafts: Vec<Option<Draft<X>>> = roots.iter().zip(ends).zip(skipped).map(draft).collect();
+
         let splits = drafts.iter().flatten().map(|draft| draft.splits.len());
         let descents =
             drafts.iter().zip(roots).filter(|(draft, _)| draft.is_some()).map(|(_, root)| descent(root));
@@ -140,12 +148,14 @@ impl<X: Scalar> Binned<X> {
             payloads: Vec::new(),
             min_rows: (TILE * splits.sum::<usize>()).checked_div(descents.sum()),
         };
+
         binned.trees = drafts.into_iter().map(|draft| binned.tree(draft?)).collect();
         binned.payloads.extend([X::LEAST; BYTE]);
         binned.payloads.shrink_to_fit();
         binned
     }
 
+    /// Translates the thresholds of a draft to bins, and its nodes to registers.
     fn tree(&mut self, draft: Draft<X>) -> Option<Tree> {
         let register = |child| match child {
             Child::Leaf(number) => (number * TILE) as u16,
@@ -164,12 +174,14 @@ impl<X: Scalar> Binned<X> {
                 result: register(Child::Split(number)),
             })
         };
+
         let splits = draft.splits.into_iter().enumerate().map(split).collect::<Option<_>>()?;
         let first_payload = self.payloads.len();
         self.payloads.extend(draft.leaves);
         Some(Tree { splits, first_payload })
     }
 
+    /// Whether binning beats a descent for a tile of this many rows.
     pub(super) fn pays_for(&self, rows: usize) -> bool {
         self.min_rows.is_some_and(|least| rows >= least.max(MIN_ROWS))
     }
@@ -186,7 +198,8 @@ impl<X: Scalar> Binned<X> {
         for ((slot, thresholds), bins) in self.columns.iter().zip(bins) {
             for (values, bins) in tile[*slot].as_chunks::<HALF>().0.iter().zip(bins.as_chunks_mut::<HALF>().0)
             {
-                let (values, mut counts) = (*values, [thresholds.len() as u32; HALF]);
+                let values = *values;
+                let mut counts = [thresholds.len() as u32; HALF];
                 for threshold in thresholds {
                     // Keeps the compiler from vectorising across the thresholds instead of the rows.
                     let threshold = *std::hint::black_box(threshold);
@@ -199,6 +212,7 @@ impl<X: Scalar> Binned<X> {
                 }
             }
         }
+
         for (number, leaf) in nodes[..self.leaves].iter_mut().enumerate() {
             *leaf = [number as u8; TILE];
         }
@@ -212,11 +226,13 @@ impl<X: Scalar> Binned<X> {
         let (bins, nodes) = registers.split_at_mut(self.columns.len());
         let nodes = &mut nodes.as_flattened_mut()[..NODE_BYTES];
         let register = |offset: u16| usize::from(offset)..usize::from(offset) + TILE;
+
         for &Split { column, bin, children: [left, right], result } in &tree.splits[..] {
             let blended =
                 blend(&bins[usize::from(column)], bin, &nodes[register(left)], &nodes[register(right)]);
             nodes[register(result)].copy_from_slice(&blended);
         }
+
         let root = tree.splits.last().map_or(0, |root| root.result);
         let payloads = &self.payloads[tree.first_payload..][..BYTE];
         for (reached, leaf) in reached.iter_mut().zip(&nodes[register(root)]) {
@@ -248,6 +264,7 @@ fn columns<'a, X: Scalar>(drafts: impl Iterator<Item = &'a Draft<X>>) -> Vec<(us
     for (slot, threshold, _) in drafts.flat_map(|draft| &draft.splits) {
         slots.entry(*slot).or_default().push(*threshold);
     }
+
     let mut columns = Vec::new();
     for (slot, mut thresholds) in slots {
         thresholds.sort_unstable_by(|a, b| f64::total_cmp(&(*a).into(), &(*b).into()));

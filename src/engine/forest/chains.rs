@@ -1,5 +1,8 @@
 //! Merges chains of equality tests into set membership tests. Older ONNX operators encode categorical splits
-//! as such chains.
+//! as such chains: `x == 1`, else `x == 4`, else `x == 7`, all with the same child for a match.
+//!
+//! A set is later compiled to a binary search, so the depth of the tree grows with the logarithm of the
+//! number of categories instead of the number itself.
 
 use std::borrow::Cow;
 
@@ -31,26 +34,34 @@ fn link(tree: &Tree, at: u32) -> Option<Link> {
 pub(super) fn merged<'t>(tree: &'t Tree, order: &[u32]) -> Cow<'t, Tree> {
     let mut merged = Cow::Borrowed(tree);
     let mut parents = vec![0_u32; tree.nodes.len()];
-    order
-        .iter()
-        .filter_map(|at| tree.nodes[*at as usize].children())
-        .flatten()
-        .for_each(|child| parents[child as usize] += 1);
+    for children in order.iter().filter_map(|index| tree.nodes[*index as usize].children()) {
+        for child in children {
+            parents[child as usize] += 1;
+        }
+    }
+
+    // Parents come first, so each chain is found at its head. A link that was merged has no parent left.
     for &at in order.iter().rev() {
-        let Some(mut head) = link(tree, at).filter(|_| at == tree.root || parents[at as usize] > 0) else {
+        let Some(mut head) = link(tree, at) else { continue };
+        if at != tree.root && parents[at as usize] == 0 {
             continue;
-        };
+        }
+
+        // A link that another node also leads to must stay, so it ends the chain.
         let mut values = vec![head.value];
         while let Some(next) = link(tree, head.on_false)
-            && (next.feature, next.on_true, parents[head.on_false as usize])
-                == (head.feature, head.on_true, 1)
+            && next.feature == head.feature
+            && next.on_true == head.on_true
+            && parents[head.on_false as usize] == 1
         {
             parents[head.on_false as usize] = 0;
             values.push(next.value);
             head = Link { missing_true: head.missing_true || next.missing_true, ..next };
         }
+
         if values.len() > 1 {
-            let (Link { feature, on_true, on_false, missing_true, .. }, tree) = (head, merged.to_mut());
+            let Link { feature, on_true, on_false, missing_true, .. } = head;
+            let tree = merged.to_mut();
             tree.nodes[at as usize] =
                 Node::Member { feature, set: tree.sets.len() as u32, on_true, on_false, missing_true };
             tree.sets.push(set_of(values));

@@ -1,4 +1,7 @@
-//! Compiles an [`Ensemble`] to a [`Forest`]: validation, lowering and layout.
+//! The steps that compile a decoded tree [`Ensemble`] to an executable [`Forest`](super::Forest).
+//!
+//! [`check`] validates it, [`lower`] rewrites every split as `x <= threshold`, and [`Flat::of`] lays the
+//! nodes of all trees out in one array of *cells* and builds the tables of the faster traversals.
 
 use embergrid_types::{Error, Result, cold_sort_by_key};
 
@@ -23,7 +26,9 @@ pub(super) struct Flat<X, I> {
     /// The maximum depth in each group of eight adjacent trees.
     pub(super) depths: Vec<u32>,
     pub(super) leaves: Leaves,
+    /// The tables of QuickScorer, for the trees with few leaves.
     pub(super) small: SmallTrees,
+    /// The tables for evaluating other trees on features that are reduced to one byte.
     pub(super) binned: Binned<X>,
 }
 
@@ -52,11 +57,13 @@ pub(super) fn check(ensemble: &Ensemble, limits: &Limits) -> Result<usize> {
             )));
         }
     }
+
     if ![0, ensemble.targets].contains(&ensemble.base.len()) {
         let has = ensemble.base.len();
         let wants = ensemble.targets;
         return Err(Error::invalid(format!("a tree ensemble has {has} base values for {wants} targets")));
     }
+
     for (number, tree) in ensemble.trees.iter().enumerate() {
         for weight in &tree.weights {
             if weight.value.is_nan() {
@@ -101,6 +108,7 @@ pub(super) fn lower<X: Scalar>(ensemble: &Ensemble, limits: &Limits) -> Result<V
         }
         trees.push((number, lowered));
     }
+
     if ensemble.aggregate != Aggregate::Running {
         cold_sort_by_key(&mut trees, |(_, tree)| std::cmp::Reverse(tree.depth()));
     }
@@ -108,7 +116,7 @@ pub(super) fn lower<X: Scalar>(ensemble: &Ensemble, limits: &Limits) -> Result<V
 }
 
 impl<X: Scalar, I: Index> Flat<X, I> {
-    /// None if `I` is too narrow.
+    /// Lays out the lowered trees. Returns `None` if `I` is too narrow for their indices.
     pub(super) fn of(
         ensemble: &Ensemble,
         lowered: &[(usize, Lowered<X>)],
@@ -119,16 +127,20 @@ impl<X: Scalar, I: Index> Flat<X, I> {
         let mut cells = Vec::new();
         let mut trees = Vec::with_capacity(lowered.len());
         let mut small = SmallTrees::default();
+
         for (number, tree) in lowered {
             let first = cells.len();
             leaves.begin(&ensemble.trees[*number]);
-            append(tree, slots, |first, count| leaves.keep(first, count), &mut cells).then_some(())?;
+            if !append(tree, slots, |first, count| leaves.keep(first, count), &mut cells) {
+                return None;
+            }
             let crowded = (mean_steps(&cells[first..]) as u32).clamp(tree.depth() / 2, tree.depth());
             trees.push(Root { cell: first.try_into().ok()?, depth: tree.depth(), crowded });
             small.push(&cells[first..]);
         }
         cells.shrink_to_fit();
         small.shrink_to_fit();
+
         let depths =
             trees.chunks(LANES).filter_map(|eight| eight.iter().map(|root| root.depth).max()).collect();
         let binned = Binned::new(&cells, &trees, small.iter().map(|tree| tree.is_some()));
@@ -152,6 +164,7 @@ fn mean_steps<X: Scalar, I: Index>(cells: &[Cell<X, I>]) -> f64 {
     let mut reach = vec![(0.0, 0.0); cells.len()];
     reach[0].0 = 1.0;
     let mut mean = 0.0;
+
     for (at, cell) in cells.iter().enumerate() {
         let (share, steps) = reach[at];
         let Some(left) = cell.left(at) else {

@@ -1,4 +1,12 @@
-//! Branchless tree traversal, interleaving several rows or trees.
+//! Branchless traversal of compiled decision trees.
+//!
+//! Each step of a descent waits for the load of its node, so several independent descents (*lanes*) are
+//! interleaved: different rows in one tree, or one row in different trees. A step moves to the left or right
+//! child by arithmetic, and a leaf steps to itself, so a finished lane can safely take further steps.
+//!
+//! A node is a [`Cell`], and its *slot* is the feature that it compares. A *tile* holds the values of each
+//! slot for [`ROWS`] rows. A leaf stores its *payload*, a weight or an index of weights, in place of a
+//! threshold.
 
 use super::{
     LANES,
@@ -42,11 +50,14 @@ pub(super) fn descend_tile<X: Scalar, I: Index>(
     tile: &[[X; ROWS]],
     rows: usize,
 ) -> [X; ROWS] {
+    // First, all rows take the steps after which many of them are expected to have reached a leaf.
     let mut at = [0; ROWS];
     let mut taken = root.crowded;
     for (first, at) in (0..rows).step_by(LANES).zip(at.as_chunks_mut().0) {
         *at = walk(cells, [0; LANES], taken, |lane, slot| tile[slot][first + lane]);
     }
+
+    // Then only the unfinished rows continue, a few steps at a time.
     let mut under_way: [usize; ROWS] = std::array::from_fn(|row| row);
     let mut count = rows;
     while taken < root.depth {
@@ -54,6 +65,7 @@ pub(super) fn descend_tile<X: Scalar, I: Index>(
         if count == 0 {
             break;
         }
+
         let steps = MORE.min(root.depth - taken);
         // The last group of eight may include finished or duplicate rows; extra steps do not change their
         // results.

@@ -1,4 +1,8 @@
-//! Aggregation of the leaf weights that a row reaches into one value per target.
+//! The aggregate functions of a tree ensemble.
+//!
+//! A row reaches one leaf in each tree, and a leaf has weights for one or more *targets*, the outputs of the
+//! ensemble. A [`Fold`] combines these weights and the target's base value into one result. There is one type
+//! for each variant of [`Aggregate`](super::Aggregate).
 
 use pulp::bytemuck::Pod;
 
@@ -20,6 +24,7 @@ pub(super) trait Fold<X> {
 }
 
 pub(super) struct Sum;
+/// Starts from the base value and rounds to `X` after each weight, whereas the others compute in `f64`.
 pub(super) struct Running;
 pub(super) struct Average;
 pub(super) struct Min;

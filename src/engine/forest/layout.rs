@@ -1,4 +1,6 @@
-//! The compiled form: one array of small nodes for all trees, with siblings adjacent and after their parents.
+//! The memory layout of a compiled forest: one array of small nodes (*cells*) for all trees, with siblings
+//! adjacent and after their parents. Before a descent, the features that the trees compare are copied into
+//! *slots*.
 //!
 //! A descent repeats `at += step + !(x[slot] <= threshold)` once per level. A leaf's step is zero, and its
 //! slot holds the constant [`Scalar::LEAST`], which is `<=` any payload stored in the leaf's threshold. So no
@@ -103,6 +105,8 @@ impl Slots {
 }
 
 /// Appends a lowered tree to `cells`. Returns false and leaves `cells` invalid if `I` is too narrow.
+///
+/// `keep` stores the weights `first..first + count` of a leaf and returns its payload.
 pub(super) fn append<X: Scalar, I: Index>(
     tree: &Lowered<X>,
     slots: &Slots,
@@ -112,6 +116,7 @@ pub(super) fn append<X: Scalar, I: Index>(
     let pairs = Pairs::of(tree);
     let start = cells.len();
     cells.resize(start + 1 + 2 * pairs.order.len(), Cell::default());
+
     let mut put = |at: usize, node: u32| {
         let (threshold, slot, step) = match tree.nodes[node as usize] {
             Lean::Leaf { first, count } => (keep(first, count), slots.constant(), 0),
@@ -125,6 +130,7 @@ pub(super) fn append<X: Scalar, I: Index>(
         cells[start + at] = Cell { threshold, slot, step };
         true
     };
+
     put(0, tree.root)
         && pairs.order.iter().all(|pair| {
             let place = pairs.at[pair].place;
@@ -140,7 +146,9 @@ struct Pairs {
 }
 
 struct Pair {
+    /// The length of the longest path from the root to the pair.
     level: u32,
+    /// The index of the left sibling's cell, relative to the root.
     place: usize,
 }
 
@@ -149,6 +157,7 @@ impl Pairs {
         let mut level = vec![None; tree.nodes.len()];
         let mut pairs = Pairs { at: HashMap::new(), order: Vec::new() };
         level[tree.root as usize] = Some(0);
+
         for (index, node) in tree.nodes.iter().enumerate().rev() {
             let (Some(above), Lean::Split { left, right, .. }) = (level[index], node) else { continue };
             let below = above + 1;
@@ -163,6 +172,8 @@ impl Pairs {
                 level[child as usize] = level[child as usize].max(Some(below));
             }
         }
+
+        // Ordering by the longest path puts a shared pair after all of its parents. Cell 0 is the root.
         cold_sort_by_key(&mut pairs.order, |pair| pairs.at[pair].level);
         for (number, pair) in pairs.order.iter().enumerate() {
             if let Some(pair) = pairs.at.get_mut(pair) {

@@ -1,4 +1,9 @@
-//! The weights of the leaves, and how they are added to a row's sums.
+//! The weights of a compiled forest's leaves, and how they are added to a row's sums.
+//!
+//! A leaf has weights for one or more *targets*, the outputs of the forest, but its node has space for only
+//! one float, the *payload*. If each tree serves a single target, the payload is the weight itself. Otherwise
+//! it is an index into a dense or a sparse table. Sums are kept for one row, or for a *tile* of [`TILE`]
+//! rows.
 
 use std::collections::HashMap;
 
@@ -54,6 +59,7 @@ impl<'e> LeavesBuilder<'e> {
         LeavesBuilder { leaves, current: &[], neutral, starts: HashMap::new() }
     }
 
+    /// Starts the next tree, whose weights the following calls of `keep` refer to.
     pub(super) fn begin(&mut self, tree: &'e Tree) {
         self.current = &tree.weights;
         if let Leaves::Sparse { weights, .. } = &mut self.leaves {
@@ -68,7 +74,9 @@ impl<'e> LeavesBuilder<'e> {
             Leaves::Scalar { .. } => own[0].value,
             Leaves::Dense { table, chunks } => {
                 let mut row = vec![self.neutral.to_bits(); *chunks * CHUNK];
-                own.iter().for_each(|weight| row[weight.target as usize] = weight.value.to_bits());
+                for weight in own {
+                    row[weight.target as usize] = weight.value.to_bits();
+                }
                 *self.starts.entry(row).or_insert_with_key(|row| {
                     table.extend(row.as_chunks().0.iter().map(|chunk| chunk.map(f64::from_bits)));
                     table.len() - *chunks
@@ -106,7 +114,10 @@ fn leaves_of(tree: &Tree) -> impl Iterator<Item = Option<&[Weight]>> {
 /// The tree's only target, if every leaf has exactly one weight, for that target and exact in `X`.
 fn lone_target<X: Scalar>(tree: &Tree) -> Option<u32> {
     let target = leaves_of(tree).next()??.first()?.target;
-    let is_lone = |leaf: Option<&[Weight]>| matches!(leaf, Some([weight]) if weight.target == target && X::exact(weight.value).is_some());
+    let is_lone = |leaf: Option<&[Weight]>| match leaf {
+        Some([weight]) => weight.target == target && X::exact(weight.value).is_some(),
+        _ => false,
+    };
     leaves_of(tree).all(is_lone).then_some(target)
 }
 

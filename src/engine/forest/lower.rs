@@ -1,4 +1,5 @@
-//! Lowers every kind of split to one: go left if `x <= t`, with a flag for the direction of NaN.
+//! The first step of compiling a decision tree: lowers every kind of split to a single one, "go left if
+//! `x <= t`", with a flag for the direction of NaN. The traversal then needs only one comparison.
 //!
 //! The lowered tree is equivalent for all inputs, including NaN and infinities. Splits with a constant
 //! outcome are removed, and the remaining nodes are in topological order.
@@ -47,6 +48,8 @@ impl<X: Scalar> Lowered<X> {
     fn in_order(tree: &Tree, order: Vec<u32>) -> Result<Lowered<X>> {
         let mut lowered = Lowered { nodes: Vec::with_capacity(order.len()), depths: Vec::new(), root: 0 };
         lowered.depths.reserve(order.len());
+
+        // For each node of `tree`, the index of its lowered form.
         let mut place = vec![u32::MAX; tree.nodes.len()];
         let mut leaves = HashMap::new();
         for index in order {
@@ -64,16 +67,19 @@ impl<X: Scalar> Lowered<X> {
                     }
                 }
                 Node::Split { feature, threshold, mode, on_true, on_false, missing_true } => {
-                    let (yes, no) = (place[on_true as usize], place[on_false as usize]);
+                    let yes = place[on_true as usize];
+                    let no = place[on_false as usize];
                     lowered.compare(Fork { feature, yes, no, nan_yes: missing_true }, mode, threshold)
                 }
                 Node::Member { feature, set, on_true, on_false, missing_true } => {
                     let edges = edges(tree, set).map_err(|error| error.within(format!("node {index}")))?;
-                    let (yes, no) = (place[on_true as usize], place[on_false as usize]);
+                    let yes = place[on_true as usize];
+                    let no = place[on_false as usize];
                     lowered.member(Fork { feature, yes, no, nan_yes: missing_true }, edges)
                 }
             };
         }
+
         lowered.root = place[tree.root as usize];
         Ok(lowered)
     }
@@ -106,6 +112,7 @@ impl<X: Scalar> Lowered<X> {
         match bound {
             _ if yes == no => no,
             None if !nan_yes => no,
+            // Only NaN takes `yes`, and only NaN fails `x <= infinity`.
             None => self.split(feature, X::GREATEST, false, no, yes),
             Some(bound) if nan_yes && bound == X::GREATEST => yes,
             Some(bound) => self.split(feature, bound, nan_yes, yes, no),
@@ -119,6 +126,7 @@ impl<X: Scalar> Lowered<X> {
         if upper == lower {
             return self.at_most(fork, None);
         }
+
         let above = Fork { yes: fork.no, no: fork.yes, nan_yes: false, ..fork };
         let above = self.at_most(above, lower);
         self.at_most(Fork { yes: above, ..fork }, upper)
@@ -195,6 +203,8 @@ fn children_first(tree: &Tree) -> Result<Vec<u32>> {
         Open,
         Done,
     }
+
+    // A depth-first search. A node is `Open` while its descendants are being visited.
     let mut seen = vec![Seen::Not; tree.nodes.len()];
     let mut order = Vec::with_capacity(tree.nodes.len());
     let mut stack = vec![tree.root];

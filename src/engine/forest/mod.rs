@@ -66,6 +66,7 @@ impl<X: Scalar> Forest<X> {
                     Error::invalid("the tree ensemble has more leaves than can be addressed")
                 })?),
             };
+
         let mut base = ensemble.base.clone();
         base.resize(ensemble.targets, 0.0);
         let steps = match &trees {
@@ -85,6 +86,7 @@ impl<X: Scalar> Forest<X> {
         assert!(columns >= self.slots.features, "a row lacks columns that the trees compare");
         assert_eq!(x.len(), rows * columns, "`x` must have rows * columns elements");
         assert_eq!(out.len(), rows * self.targets, "`out` must have rows * targets elements");
+
         let strides = |row| Strides { row, column: 1 };
         self.run(Batch { rows, x: (x, strides(columns)), out: (out, strides(self.targets)) });
     }

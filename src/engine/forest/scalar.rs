@@ -1,4 +1,7 @@
-//! The two float types that trees compare in, and exact conversions of thresholds to them.
+//! The two float types that decision trees compare in, and conversions of thresholds to them.
+//!
+//! Thresholds are decoded as `f64`. Rounding one to the nearest `f32` could send a row down the other branch,
+//! so they are rounded down: for every `f32` `x`, `x <= t` holds exactly if `x <= floor(t)`.
 
 use std::ops::Add;
 

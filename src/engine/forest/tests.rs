@@ -134,7 +134,8 @@ fn lone(mut tree: Tree) -> Tree {
     let last = tree.weights.len() as u32 - 1;
     for node in &mut tree.nodes {
         if let Node::Leaf { first, count } = node {
-            (*first, *count) = ((*first).min(last), 1);
+            *first = (*first).min(last);
+            *count = 1;
         }
     }
     tree

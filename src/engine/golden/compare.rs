@@ -1,4 +1,8 @@
-//! Comparison of tensors, with a tolerance for floats.
+//! Compares a model's output with the expected tensor of a golden sample, a test case stored next to the
+//! model.
+//!
+//! Two runtimes rarely round alike, so floats may differ within a [`Tolerance`]. Everything else must be
+//! equal.
 
 use embergrid_types::{Error, ErrorDetail, shown_name};
 
@@ -28,6 +32,7 @@ pub fn compare(given: &Tensor, expected: &Tensor, tolerance: Tolerance) -> (f64,
         let text = |tensor: &Tensor| format!("{} {:?}", tensor.dtype(), tensor.shape);
         return (0.0, Err(Error::invalid(format!("expected {}, got {}", text(expected), text(given)))));
     }
+
     match (&given.data, &expected.data) {
         (Data::F32(given), Data::F32(expected)) => {
             let pairs = given.iter().zip(expected).map(|(&given, &expected)| (given.into(), expected.into()));
@@ -48,6 +53,7 @@ pub fn compare(given: &Tensor, expected: &Tensor, tolerance: Tolerance) -> (f64,
     }
 }
 
+/// The mismatch at the first element that differs, if there is one.
 fn first<T: PartialEq + std::fmt::Debug>(given: &[T], expected: &[T]) -> Option<Error> {
     let place = given.iter().zip(expected).position(|(given, expected)| given != expected)?;
     Some(mismatch(place, &format!("{:?}", expected[place]), &format!("{:?}", given[place])))
@@ -58,6 +64,7 @@ fn mismatch(element: usize, expected: &str, given: &str) -> Error {
         .detail(ErrorDetail::Mismatch { element: element as u64, given: shown_name(given).to_string() })
 }
 
+/// Compares `(given, expected)` pairs. Returns the largest finite difference, and the first mismatch.
 fn floats(pairs: impl Iterator<Item = (f64, f64)>, tolerance: Tolerance) -> (f64, Result<(), Error>) {
     let mut most: f64 = 0.0;
     let mut result = Ok(());
@@ -65,10 +72,13 @@ fn floats(pairs: impl Iterator<Item = (f64, f64)>, tolerance: Tolerance) -> (f64
         if given == expected || (given.is_nan() && expected.is_nan()) {
             continue;
         }
+
         let error = (given - expected).abs();
         if error.is_finite() {
             most = most.max(error);
         }
+
+        // An infinite expected value makes the relative tolerance infinite, which would accept any number.
         let within = error <= tolerance.atol + tolerance.rtol * expected.abs() && expected.is_finite();
         if !within && result.is_ok() {
             result = Err(mismatch(place, &expected.to_string(), &given.to_string()));

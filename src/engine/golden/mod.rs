@@ -1,5 +1,9 @@
 //! Golden samples: inputs and expected outputs stored next to a model, in ONNX's test data layout.
 //!
+//! They show whether this engine computes the same results as the framework that the model came from. This
+//! file reads them, and [`verify()`] runs them. Like a model, a sample is untrusted, so it is decoded within
+//! [`Limits`].
+//!
 //! The layout is `model.onnx` (or another of [`Format::files`](super::Format::files)), and for each sample a
 //! directory `test_data_set_*` with `input_*.pb` and `output_*.pb`.
 
@@ -45,7 +49,9 @@ pub fn read_file(path: &Path, limit: usize) -> types::Result<Vec<u8>> {
     let fail = |error: std::io::Error| types::Error::invalid(format!("{}: {error}", path.display()));
     let file = File::open(path).map_err(fail)?;
     let mut bytes = Vec::new();
+    // One byte more than the limit is read, to tell a file at the limit from a longer one.
     file.take(limit as u64 + 1).read_to_end(&mut bytes).map_err(fail)?;
+
     if bytes.len() > limit {
         return Err(types::Error::invalid(format!("{} is longer than {limit} bytes", path.display())));
     }
@@ -69,6 +75,7 @@ fn numbered(dir: &Path, prefix: &str, suffix: &str) -> types::Result<Vec<PathBuf
             found.push((number, path));
         }
     }
+
     types::cold_sort_by(&mut found, Ord::cmp);
     Ok(found.into_iter().map(|(_, path)| path).collect())
 }
@@ -83,6 +90,7 @@ impl Sample {
             };
             numbered(dir, prefix, ".pb")?.into_iter().map(read).collect()
         };
+
         let name = dir.file_name().unwrap_or_default().to_string_lossy().into_owned();
         Sample::decode(name, &files("input_")?, &files("output_")?, model, limits)
     }
@@ -97,6 +105,7 @@ impl Sample {
     ) -> types::Result<Sample> {
         let size = inputs.iter().chain(outputs).map(|(_, bytes)| bytes.len()).sum();
         let _budget = Budget::of_file(size, limits);
+
         let read = |files: &[(String, Vec<u8>)], ports: &[Port], what: &str| {
             let mut tensors = Vec::with_capacity(ports.len());
             for (file, bytes) in files {
@@ -108,6 +117,7 @@ impl Sample {
                     tensors.extend(values(bytes, port.and_then(|port| port.labels.as_ref()), limits, file)?);
                 }
             }
+
             if tensors.len() != ports.len() {
                 let reason = format!("{name}: expected {} {what}s, got {}", ports.len(), tensors.len());
                 return Err(
@@ -116,6 +126,7 @@ impl Sample {
             }
             Ok(tensors)
         };
+
         Ok(Sample {
             inputs: read(inputs, model.inputs(), "input")?,
             outputs: read(outputs, model.outputs(), "output")?,
@@ -127,8 +138,10 @@ impl Sample {
 /// The `SequenceProto.elem_type` of a sequence of maps.
 const MAPS: i32 = 4;
 
-/// Decodes a file that holds a tensor, a sequence of tensors, or ZipMap output, which is converted back to a
-/// matrix.
+/// Decodes a file that holds a tensor, a sequence of tensors, or the output of a ZipMap.
+///
+/// ZipMap outputs one map from class to probability for each row. The engine outputs a matrix with the
+/// columns `labels` instead, so the maps are converted to that.
 fn values(bytes: &[u8], labels: Option<&Labels>, limits: &Limits, file: &str) -> Result<Vec<Tensor>, Error> {
     match scan_sequence(bytes, limits) {
         // A `TensorProto` has none of the fields that identify a sequence.
@@ -147,6 +160,7 @@ fn values(bytes: &[u8], labels: Option<&Labels>, limits: &Limits, file: &str) ->
         // Not a sequence; try a tensor.
         Err(_) => {}
     }
+
     Ok(vec![tensor(&tensor_proto(bytes, limits, file)?, file, limits)?])
 }
 
@@ -158,9 +172,11 @@ fn tensor_proto(bytes: &[u8], limits: &Limits, file: &str) -> Result<TensorProto
     TensorProto::decode(bytes).map_err(|error| Error::invalid(file, error.to_string()))
 }
 
+/// Converts one map for each row to a `[rows, classes]` matrix, with the columns in the order of `labels`.
 fn matrix(maps: &[MapProto], labels: &Labels, limits: &Limits, file: &str) -> Result<Tensor, Error> {
     let count = maps.len().saturating_mul(labels.len());
     Error::limit(format!("{file}: the number of elements"), count, limits.elements)?;
+
     let names = labels.names();
     let mut data = Vec::with_capacity(count);
     for (row, map) in maps.iter().enumerate() {
@@ -172,6 +188,7 @@ fn matrix(maps: &[MapProto], labels: &Labels, limits: &Limits, file: &str) -> Re
                 places(map.string_keys.iter().map(Vec::as_slice), names.iter().map(String::as_bytes))
             }
         };
+
         for (found, name) in found.into_iter().zip(&names) {
             let Some(value) = found.and_then(|found| values.get(found)) else {
                 return Err(Error::invalid(place, format!("the map lacks class `{name}`")));
@@ -179,6 +196,7 @@ fn matrix(maps: &[MapProto], labels: &Labels, limits: &Limits, file: &str) -> Re
             data.push(*value);
         }
     }
+
     Ok(Tensor::f32([maps.len(), labels.len()], data))
 }
 

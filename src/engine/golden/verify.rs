@@ -1,4 +1,8 @@
-//! `model verify`: runs golden samples and judges the results.
+//! The implementation of the command `model verify`.
+//!
+//! It searches directories for model files, and runs each model on the golden samples next to it: stored
+//! inputs with their expected outputs. Each model gets a [`Verdict`] in the [`Report`], so one broken model
+//! does not hide the results of the others.
 
 use std::path::{Path, PathBuf};
 
@@ -92,7 +96,7 @@ const DEPTH: usize = 16;
 
 /// Verifies every model in the directories. Fails if the backend's device is unavailable.
 pub fn verify_dirs(dirs: &[PathBuf], tolerance: Tolerance, options: &Options) -> types::Result<Report> {
-    // Without it every model would fail for the same reason.
+    // If the device is unavailable, fail once here instead of once for every model.
     options.backend.unwrap_or_default().ready()?;
     verify_dirs_with(dirs, tolerance, &|file| Ok((read_model(file, &options.limits)?, *options)))
 }
@@ -100,7 +104,7 @@ pub fn verify_dirs(dirs: &[PathBuf], tolerance: Tolerance, options: &Options) ->
 /// Returns the bytes and the options to load for the path of a model file.
 pub type ReadModel<'a> = &'a dyn Fn(&Path) -> types::Result<(Vec<u8>, Options)>;
 
-/// Like [`verify_dirs`], with each model as `read` returns it. An error of it fails that model alone.
+/// Like [`verify_dirs`], but `read` supplies each model. If `read` fails, only that model's case fails.
 pub fn verify_dirs_with(
     dirs: &[PathBuf],
     tolerance: Tolerance,
@@ -116,22 +120,21 @@ pub fn verify_dirs_with(
             return Err(types::Error::invalid(format!("{}: no {files} in it", dir.display()))
                 .hint("give a directory in ONNX's test layout: model.onnx, test_data_set_0/input_0.pb, .."));
         }
+
         for (case, file) in found {
             let name = match case.strip_prefix(dir) {
                 Ok(path) if path.as_os_str().is_empty() => ".".to_owned(),
                 Ok(path) => path.display().to_string(),
                 Err(_) => case.display().to_string(),
             };
-            report.add(match read(&case.join(file)) {
-                Ok((bytes, options)) => verify_case(
-                    name,
-                    &case,
-                    Model::load(&bytes, Format::of(file.as_ref()), &options),
-                    tolerance,
-                    &options,
-                ),
+            let verified = match read(&case.join(file)) {
+                Ok((bytes, options)) => {
+                    let loaded = Model::load(&bytes, Format::of(file.as_ref()), &options);
+                    verify_case(name, &case, loaded, tolerance, &options)
+                }
                 Err(error) => Case::failed(name, error.to_string()),
-            });
+            };
+            report.add(verified);
         }
     }
     Ok(report)
@@ -150,6 +153,7 @@ fn search(dir: &Path, depth: usize, found: &mut Vec<(PathBuf, &'static str)>) ->
             inner.push(entry.path());
         }
     }
+
     types::cold_sort_by(&mut inner, Ord::cmp);
     if depth > 0 {
         for dir in inner {
@@ -159,6 +163,7 @@ fn search(dir: &Path, depth: usize, found: &mut Vec<(PathBuf, &'static str)>) ->
     Ok(())
 }
 
+/// Gives the verdict on one model, from the result of loading it and the samples in `dir`.
 fn verify_case(
     name: String,
     dir: &Path,
@@ -182,6 +187,7 @@ fn verify_case(
         }
         Err(error) => Err(error.into()),
     };
+
     match judged {
         Ok((max_abs_err, None)) => {
             case.max_abs_err = max_abs_err;
@@ -197,7 +203,7 @@ fn verify_case(
     case
 }
 
-/// The largest difference in all samples, and the first output that is not as expected.
+/// Runs all samples in `dir`. Returns the largest difference between floats, and the first mismatch.
 fn judge(
     model: &Model,
     dir: &Path,
@@ -208,6 +214,7 @@ fn judge(
     if dirs.is_empty() {
         return Err(types::Error::invalid("there is no sample beside it").hint("add test_data_set_0"));
     }
+
     let mut most: f64 = 0.0;
     let mut wrong = None;
     for dir in dirs {
@@ -219,7 +226,8 @@ fn judge(
     Ok((most, wrong))
 }
 
-/// Runs one sample: the largest difference, and the first output that is not as expected.
+/// Runs one sample. Returns the largest difference between floats, and the first output that is not as
+/// expected.
 pub fn verify(
     model: &Model,
     sample: &Sample,
@@ -227,6 +235,7 @@ pub fn verify(
 ) -> types::Result<(f64, Option<types::Error>)> {
     let views: Vec<TensorView<'_>> = sample.inputs.iter().map(super::Tensor::view).collect();
     let outputs = model.run(&views)?;
+
     let mut most: f64 = 0.0;
     let mut wrong = None;
     for ((given, expected), port) in outputs.iter().zip(&sample.outputs).zip(model.outputs()) {

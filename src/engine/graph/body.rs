@@ -1,4 +1,9 @@
 //! Subgraphs: the branches of `If` and the bodies of loops.
+//!
+//! In ONNX a subgraph may read any value of the enclosing graph by name. Here each such value is a *capture*:
+//! an explicit extra input of the node and of the subgraph. Sorting, dead code elimination and planning then
+//! see every dependency as an ordinary edge. A subgraph's other inputs, such as a loop's iteration number,
+//! are its *formal* inputs.
 
 use super::{Attribute, Graph, Node, Type};
 
@@ -55,7 +60,9 @@ pub(super) fn bind_constants(graph: &Graph, node: &mut Node) {
 /// Removes captures that are unused or constant. The subgraph holds its own reference to a constant.
 pub(super) fn prune(node: &mut Node) {
     let Some(own) = node.bodies().next().map(|body| body.own) else { return };
+    // Detach all captures from the node. Each body then appends those that it still needs.
     let captured = node.inputs.split_off(own.min(node.inputs.len()));
+
     let Node { inputs, attributes, .. } = node;
     for body in attributes.values_mut().filter_map(Attribute::body_mut) {
         let uses = body.graph.uses();

@@ -1,5 +1,9 @@
 //! Inlines the taken branch of an `If` with a constant condition. This happens before its output types are
 //! inferred, so the other branch may contain unsupported operators.
+//!
+//! Constant folding runs only after type inference, so the condition may still be an expression of constants.
+//! [`Fixed`] evaluates such expressions on demand, and [`inline`] replaces the `If` by the nodes of its
+//! branch.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -26,7 +30,8 @@ impl<'o> Fixed<'o> {
         Fixed { options, givers: HashMap::new(), known: HashMap::new() }
     }
 
-    /// Records the graph's last node.
+    /// Records the outputs of the graph's last node as computable, if all its inputs depend only on
+    /// constants.
     pub(super) fn note(&mut self, graph: &Graph) {
         let Some(node) = graph.nodes.last() else { return };
         let fixed = |input: &ValueId| graph.constant(*input).is_some() || self.givers.contains_key(input);
@@ -41,6 +46,7 @@ impl<'o> Fixed<'o> {
         if node.op.parts() != ("ai.onnx", "If") {
             return None;
         }
+
         let condition = self.value(graph, node.inputs.first().copied().flatten()?)?;
         let Data::Bool(condition) = &condition.data else { return None };
         let name = match condition[..] {
@@ -48,6 +54,7 @@ impl<'o> Fixed<'o> {
             [false] => "else_branch",
             _ => return None,
         };
+
         match node.attributes.get(name) {
             Some(Attribute::Graph(body))
                 if body.formals() == 0 && body.graph.outputs.len() >= node.outputs.len() =>
@@ -63,6 +70,7 @@ impl<'o> Fixed<'o> {
         if let Some(tensor) = graph.constant(id) {
             return Some(Arc::clone(tensor));
         }
+
         for number in self.needed(graph, id) {
             self.compute(graph, &graph.nodes[number]);
         }
@@ -81,11 +89,13 @@ impl<'o> Fixed<'o> {
                 open.extend(graph.nodes[*number].inputs.iter().flatten());
             }
         }
+
         let mut needed: Vec<usize> = needed.into_iter().collect();
         needed.sort_unstable();
         needed
     }
 
+    /// Evaluates one node, whose producers have been evaluated, and records its outputs in `known`.
     fn compute(&mut self, graph: &Graph, node: &Node) {
         let value = |id: ValueId| match graph.constant(id) {
             Some(tensor) => Some(Arc::clone(tensor)),
@@ -93,11 +103,13 @@ impl<'o> Fixed<'o> {
         };
         let inputs: Vec<_> = node.inputs.iter().map(|input| input.and_then(value)).collect();
         let complete = node.inputs.iter().zip(&inputs).all(|(id, input)| id.is_some() == input.is_some());
+
         // Errors are reported later, by constant folding.
         let tensors = match complete {
             true => compute(graph, node, &inputs, self.options).ok().flatten().unwrap_or_default(),
             false => Vec::new(),
         };
+
         let mut tensors = tensors.into_iter().map(Arc::new);
         for output in &node.outputs {
             let tensor = tensors.next();
@@ -110,6 +122,8 @@ impl<'o> Fixed<'o> {
 
 /// Moves a branch's values into the graph, and returns the nodes that replace the `If`.
 pub(super) fn inline(graph: &mut Graph, node: &Node, body: &Body) -> Vec<Node> {
+    // Map each value of the branch to one of the outer graph: a capture to the value that it captures, and
+    // any other to a new value.
     let mut values: Vec<Option<ValueId>> = vec![None; body.graph.values.len()];
     for ((inner, _), at) in body.graph.inputs.iter().zip(&body.captures) {
         values[inner.index()] = node.inputs[*at];
@@ -121,12 +135,15 @@ pub(super) fn inline(graph: &mut Graph, node: &Node, body: &Body) -> Vec<Node> {
             values[index] = Some(id);
         }
     }
+
     let outer = |id: &Option<ValueId>| id.and_then(|id| values[id.index()]);
     let mut nodes: Vec<Node> = body.graph.nodes.clone();
     for node in &mut nodes {
         node.inputs = node.inputs.iter().map(outer).collect();
         node.outputs = node.outputs.iter().map(outer).collect();
     }
+
+    // Identity nodes connect the branch's results to the outputs of the `If`.
     for (output, given) in node.outputs.iter().zip(&body.graph.outputs) {
         if let (Some(output), Some(value)) = (*output, outer(&Some(given.value))) {
             nodes.push(Node::identity(value, output, given.name.clone()));

@@ -1,4 +1,7 @@
-//! Evaluates a node with constant inputs at load time.
+//! Evaluates a node with constant inputs at load time, for constant folding and for the conditions of `If`.
+//!
+//! The node is compiled to the same kind of kernel as in a run. Its work and its results are charged to the
+//! budget for loading, which limits the time and memory that an untrusted file can take.
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
@@ -22,11 +25,13 @@ pub(super) fn compute(
     options: &Options,
 ) -> Result<Option<Vec<Tensor>>, Error> {
     let invalid = |reason: String| Error::invalid(format!("node {}", node.place()), reason);
+
     // Constants are folded by native kernels on every backend.
     let options = &Options { backend: None, ..*options };
     let kernel = compile(&Spec::new(graph, node, options)).map_err(|refusal| match refusal {
         Refusal::Unsupported(reason) | Refusal::Invalid(reason) => invalid(reason),
     })?;
+
     budget::attempt(|| {
         let tensors = match catch_unwind(AssertUnwindSafe(|| evaluate(&kernel, inputs))) {
             Ok(result) => result.map_err(invalid)?,

@@ -1,4 +1,8 @@
 //! Infers how each input represents a missing value, from the first operators that read it.
+//!
+//! A row may hold nulls, but a tensor cannot, and ONNX does not declare what to pass instead. The graph often
+//! reveals it: an imputer that replaces NaN expects NaN, and an encoder with the category `"nan"` expects
+//! that string.
 
 use std::collections::BTreeSet;
 
@@ -39,14 +43,21 @@ impl Graph {
     pub(crate) fn missing_values(&self) -> Vec<Option<Missing>> {
         let words: Vec<_> = self.nodes.iter().map(word).collect();
         let takes_nan: Vec<_> = self.nodes.iter().map(takes_nan).collect();
+
         let inputs = self.inputs.iter().take(MAX_INPUTS).map(|(input, port)| {
             let readers = self.readers(*input);
             if port.dtype == DType::Str {
-                let known: BTreeSet<_> = readers.iter().filter_map(|at| words[*at]).collect();
-                return known.first().copied().filter(|_| known.len() == 1).map(Missing::Text);
+                // The readers that know a string for missing values must agree on it.
+                let known: BTreeSet<_> = readers.iter().filter_map(|reader| words[*reader]).collect();
+                if known.len() != 1 {
+                    return None;
+                }
+                return known.first().copied().map(Missing::Text);
             }
-            let is_tested = readers.iter().any(|at| self.nodes[*at].op.name == "IsNaN");
-            let is_known = is_tested || (!readers.is_empty() && readers.iter().all(|at| takes_nan[*at]));
+
+            let is_tested = readers.iter().any(|reader| self.nodes[*reader].op.name == "IsNaN");
+            let is_known =
+                is_tested || (!readers.is_empty() && readers.iter().all(|reader| takes_nan[*reader]));
             (port.dtype.is_float() && is_known).then_some(Missing::Nan)
         });
         inputs.collect()
@@ -56,14 +67,18 @@ impl Graph {
     fn readers(&self, value: ValueId) -> Vec<usize> {
         let mut is_reached = vec![false; self.values.len()];
         is_reached[value.index()] = true;
+
         let mut readers = Vec::new();
         for (at, node) in self.nodes.iter().enumerate() {
             if !node.inputs.iter().flatten().any(|input| is_reached[input.index()]) {
                 continue;
             }
-            match TRANSPARENT.contains(&node.op.name.as_str()) {
-                true => node.outputs.iter().flatten().for_each(|output| is_reached[output.index()] = true),
-                false => readers.push(at),
+            if TRANSPARENT.contains(&node.op.name.as_str()) {
+                for output in node.outputs.iter().flatten() {
+                    is_reached[output.index()] = true;
+                }
+            } else {
+                readers.push(at);
             }
         }
         readers
@@ -78,9 +93,13 @@ fn word(node: &Node) -> Option<&'static str> {
     }
 }
 
+/// Whether the node treats NaN as a missing value: it is an imputer of NaN, or trees with a direction for it.
 fn takes_nan(node: &Node) -> bool {
     let attribute = |name: &str| node.attributes.get(name);
     node.op.parts() == TREES
         || matches!(attribute("replaced_value_float"), Some(Attribute::Float(value)) if value.is_nan())
-        || matches!(attribute("nodes_missing_value_tracks_true"), Some(Attribute::Ints(tracks)) if tracks.contains(&1))
+        || matches!(
+            attribute("nodes_missing_value_tracks_true"),
+            Some(Attribute::Ints(tracks)) if tracks.contains(&1)
+        )
 }

@@ -1,4 +1,11 @@
-//! The engine's own typed graph. Values are numbered; names are kept for ports and messages.
+//! The engine's intermediate representation of a model: a typed dataflow graph, modelled on ONNX.
+//!
+//! Every file format is decoded to a [`Graph`]. [`passes`] then infers its types and optimises it, and the
+//! result is compiled to an execution plan.
+//!
+//! A [`Node`] applies an operator to values and produces values. Each value is an input of the graph, a
+//! constant, or the output of one node. Values are identified by number; names are kept for error messages
+//! and for the *ports*, the model's inputs and outputs.
 
 mod body;
 mod branch;
@@ -43,6 +50,7 @@ pub(super) enum Type {
     Foreign(String),
 }
 
+/// The name and static properties of the value that a [`ValueId`] identifies.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Value {
     pub(super) name: String,
@@ -102,6 +110,7 @@ impl fmt::Display for OpName {
     }
 }
 
+/// One application of an operator. An optional input or output that is omitted is `None`.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Node {
     pub(super) name: String,
@@ -154,6 +163,7 @@ pub(super) struct Output {
     pub(super) labels: Option<Labels>,
 }
 
+/// A whole model, or the subgraph of a node.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Graph {
     pub(super) values: Vec<Value>,
@@ -235,11 +245,13 @@ impl Graph {
         self.sum_constants(|tensor| tensor.view().bytes(), &mut BTreeSet::new())
     }
 
-    /// A constant that several graphs read is counted once.
+    /// Sums `size` over the constants of this graph and its subgraphs. `seen` ensures that a constant that
+    /// several graphs share is counted once.
     fn sum_constants(&self, size: fn(&Tensor) -> usize, seen: &mut BTreeSet<*const Tensor>) -> usize {
         let constants = self.values.iter().filter_map(|value| value.constant.as_ref());
         let new = constants.filter(|tensor| seen.insert(Arc::as_ptr(tensor)));
         let own: usize = new.map(|tensor| size(tensor)).sum();
+
         let bodies = self.nodes.iter().flat_map(Node::bodies);
         own + bodies.map(|body| body.graph.sum_constants(size, seen)).sum::<usize>()
     }

@@ -1,8 +1,11 @@
 //! Eliminates sequences during type inference, so that only tensors exist at run time.
 //!
-//! The contents of each sequence are tracked statically, and reading an element becomes a read of the
-//! inserted tensor. A sequence to which a Loop appends one tensor per iteration becomes a scan output. Other
-//! sequences are unsupported.
+//! An ONNX sequence is a list of tensors, with operators to insert, erase and read elements. Type inference
+//! passes each node, in order, to [`Sequences::resolve`]. The contents of each sequence are tracked
+//! statically, and reading an element becomes a read of the inserted tensor.
+//!
+//! A sequence to which a Loop appends one tensor per iteration becomes a *scan output*: an output of the Loop
+//! that stacks the tensors of all iterations along a new first dimension. Other sequences are unsupported.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -35,7 +38,7 @@ pub(super) struct Sequences {
     budget: usize,
 }
 
-/// The nodes that replace a node; `None` if it stays.
+/// The nodes that replace a node; `None` if it stays. An empty list removes the node.
 type Replaced = Result<Option<Vec<Node>>, Refusal>;
 
 /// The opset version of the replacement nodes.
@@ -80,6 +83,7 @@ impl Sequences {
         }
     }
 
+    /// Resolves an operator whose first input is the known `sequence`.
     fn read(
         &mut self,
         graph: &mut Graph,
@@ -92,6 +96,7 @@ impl Sequences {
             Sequence::Slices(tensor) => return self.read_slices(graph, node, tensor),
             Sequence::Tensors(tensors) => tensors,
         };
+
         let mut position = |input, default, end| {
             position(graph, node, input, fixed).and_then(|at| placed(at, tensors.len(), default, end))
         };
@@ -123,6 +128,7 @@ impl Sequences {
                 Ok(Some(Vec::new()))
             }
             "ConcatFromSequence" => self.concat(graph, node, &tensors).map(Some),
+            // Identity: the output is the same sequence.
             _ => self.hold(graph, node, tensors.to_vec()),
         }
     }
@@ -156,6 +162,7 @@ impl Sequences {
         Ok(Some(Vec::new()))
     }
 
+    /// Records `sequence` as the contents of the node's output.
     fn know(&mut self, graph: &mut Graph, node: &Node, sequence: Sequence) {
         if let Some(output) = node.outputs.first().copied().flatten() {
             graph.values[output.index()].kind = Type::Foreign("a sequence".to_owned());
@@ -174,6 +181,7 @@ impl Sequences {
         Ok(())
     }
 
+    /// Replaces SplitToSequence by a Split with one output for each element, which needs constant sizes.
     fn split(&mut self, graph: &mut Graph, node: &Node, fixed: &mut Fixed<'_>) -> Replaced {
         let sizes = node.inputs.get(1).copied().flatten().and_then(|id| fixed.value(graph, id));
         let Some(given) = sizes.filter(|sizes| sizes.shape.len() == 1) else {
@@ -181,6 +189,7 @@ impl Sequences {
         };
         let count = given.data.len();
         self.count(count)?;
+
         let sizes = graph.add_value(format!("{}/sizes", node.name), Type::Unknown);
         graph.set_constant(sizes, given);
         let part = |at| graph.add_value(format!("{}/{at}", node.name), Type::Unknown);
@@ -188,16 +197,19 @@ impl Sequences {
         let inputs = node.inputs.first().copied().flatten().into_iter().chain([sizes]).collect();
         let mut split = made(node, "Split", inputs, node.attributes.clone());
         split.outputs = parts.iter().copied().map(Some).collect();
+
         self.know(graph, node, Sequence::Tensors(parts.into()));
         Ok(Some(vec![split]))
     }
 
+    /// Replaces ConcatFromSequence by a Concat. With `new_axis`, each tensor first gains that axis.
     fn concat(&mut self, graph: &mut Graph, node: &Node, tensors: &[ValueId]) -> Result<Vec<Node>, Refusal> {
         self.count(tensors.len())?;
         let axis = node.attributes.get("axis").cloned();
         let Some(axis @ Attribute::Int(at)) = axis else {
             return Err(Refusal::invalid("attribute `axis` is missing"));
         };
+
         let mut inputs = tensors.to_vec();
         let mut nodes = Vec::new();
         if node.attributes.get("new_axis") == Some(&Attribute::Int(1)) {
@@ -210,6 +222,7 @@ impl Sequences {
                 *input = widened;
             }
         }
+
         nodes.push(made(node, "Concat", inputs, BTreeMap::from([("axis".to_owned(), axis)])));
         Ok(nodes)
     }
@@ -219,13 +232,18 @@ impl Sequences {
     fn collect(&mut self, graph: &mut Graph, node: &mut Node) -> Result<(), Refusal> {
         let Node { name, inputs, outputs, attributes, .. } = node;
         let Some(Attribute::Graph(body)) = attributes.get_mut("body") else { return Ok(()) };
+        // The node's inputs are `M, cond, carried..`, and its outputs `carried.., scans..`. The body's inputs
+        // are `iteration, cond, carried..`, and its outputs `cond, carried.., scans..`. So the carried input
+        // `at` is output `at - FIRST` of the node, and output `at - 1` of the body.
         if body.graph.outputs.len() < body.own.saturating_sub(FIRST) + 1 || body.formals() < body.own {
             return Ok(());
         }
+
         // The whole body is searched once per loop-carried value.
         budget::work(body.own.saturating_mul(body.graph.values.len())).map_err(Refusal::invalid)?;
         // The node may omit trailing outputs.
         outputs.resize(outputs.len().max(body.graph.outputs.len() - 1), None);
+
         let mut at = FIRST;
         while at < body.own {
             let given = inputs[at].and_then(|input| self.known.get(&input));
@@ -234,6 +252,7 @@ impl Sequences {
                 at += 1;
                 continue;
             }
+
             inputs.remove(at);
             let stack = graph.add_value(format!("{name}/collected"), Type::Unknown);
             if let Some(output) = outputs.remove(at - FIRST) {
@@ -304,10 +323,15 @@ fn appends(body: &mut Body, at: usize) -> bool {
     let carried = body.graph.inputs[at].0;
     let given = body.graph.outputs[at - 1].value;
     let uses = body.graph.uses();
-    let insert = body.graph.nodes.iter().position(|node| node.outputs.first() == Some(&Some(given)));
-    let Some(insert) = insert.filter(|_| uses[carried.index()] == 1 && uses[given.index()] == 1) else {
+    let Some(insert) = body.graph.nodes.iter().position(|node| node.outputs.first() == Some(&Some(given)))
+    else {
         return false;
     };
+    // Nothing else in the body may read the sequence, before or after the insertion.
+    if uses[carried.index()] != 1 || uses[given.index()] != 1 {
+        return false;
+    }
+
     let node = &body.graph.nodes[insert];
     let (("ai.onnx", "SequenceInsert"), [Some(sequence), Some(tensor)]) = (node.op.parts(), &node.inputs[..])
     else {
@@ -316,13 +340,18 @@ fn appends(body: &mut Body, at: usize) -> bool {
     if *sequence != carried {
         return false;
     }
+
     let value = *tensor;
     body.graph.nodes.remove(insert);
     body.graph.inputs.remove(at);
     let Output { name, .. } = body.graph.outputs.remove(at - 1);
     body.graph.outputs.push(Output { value, name, shape: Vec::new(), labels: None });
+
+    // The caller removes the node's input too, so the captured values after it move up by one.
     body.own -= 1;
-    body.captures.iter_mut().for_each(|capture| *capture -= 1);
+    for capture in &mut body.captures {
+        *capture -= 1;
+    }
     true
 }
 
@@ -451,7 +480,8 @@ mod tests {
         assert_eq!(refused(unknown), ["ai.onnx:SplitToSequence"]);
         assert_eq!(refused(on_pair(node("Neg", &["s"], "y"))), ["ai.onnx:Neg"]);
         let error = load(on_pair(node("SequenceAt", &["s", "3"], "y")), Limits::default()).unwrap_err();
-        let text = "invalid model: node `make_y` (ai.onnx:SequenceAt): `position` 3 is out of range for a sequence of length 2";
+        let text = "invalid model: node `make_y` (ai.onnx:SequenceAt): `position` 3 is out of range for a \
+                    sequence of length 2";
         assert_eq!(error.to_string(), text);
     }
 

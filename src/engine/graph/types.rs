@@ -1,4 +1,11 @@
 //! Type inference, which also finds all unsupported operators.
+//!
+//! The nodes are visited in topological order, and each operator derives the element types of its outputs
+//! from those of its inputs. An unsupported operator does not stop the walk. It is recorded and its outputs
+//! stay unknown, so that one error can list everything that the model needs.
+//!
+//! The same walk removes three constructs: an `If` with a constant condition, `Constant` nodes, and operators
+//! on sequences. Replacement nodes go to the front of the queue, and are visited like any other.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -20,6 +27,7 @@ pub(crate) fn infer(graph: &mut Graph, options: &Options) -> Result<(), Error> {
     if refused.is_empty() {
         return ports(graph);
     }
+
     let reason = |(operator, reasons): (&String, &BTreeSet<String>)| {
         let reasons: Vec<&str> = reasons.iter().map(String::as_str).collect();
         format!("{operator}: {}", reasons.join(", "))
@@ -35,7 +43,8 @@ struct Inference<'o> {
 }
 
 impl Inference<'_> {
-    /// Infers the types of one graph. A node's subgraphs are inferred before its outputs.
+    /// Infers the types of one graph, and returns its sequences. A node's subgraphs are inferred before its
+    /// outputs.
     fn graph(&mut self, graph: &mut Graph) -> Result<Sequences, Error> {
         let mut fixed = Fixed::new(self.options);
         let mut sequences = Sequences::new(self.options.limits.nodes);
@@ -47,6 +56,7 @@ impl Inference<'_> {
                 }
                 continue;
             }
+
             if let (("ai.onnx", "Constant"), Some(output)) =
                 (node.op.parts(), node.outputs.first().copied().flatten())
                 && let Ok(tensor) = held(&Spec::new(graph, &node, self.options))
@@ -55,10 +65,13 @@ impl Inference<'_> {
                 graph.set_constant(output, tensor);
                 continue;
             }
+
             match sequences.resolve(graph, &mut node, &mut fixed) {
                 Ok(None) => {}
                 Ok(Some(nodes)) => {
-                    nodes.into_iter().rev().for_each(|node| waiting.push_front(node));
+                    for node in nodes.into_iter().rev() {
+                        waiting.push_front(node);
+                    }
                     continue;
                 }
                 Err(refusal) => {
@@ -66,6 +79,7 @@ impl Inference<'_> {
                     continue;
                 }
             }
+
             let kinds = self.node(graph, &mut node)?;
             for (output, kind) in node.outputs.iter().zip(kinds) {
                 if let Some(output) = output {
@@ -89,12 +103,14 @@ impl Inference<'_> {
                 self.graph(&mut body.graph)?;
             }
         }
+
         match judge(graph, node, self.options) {
             Ok(kinds) => Ok(kinds),
             Err(refusal) => self.refuse(node, refusal),
         }
     }
 
+    /// Fails for an invalid node. Records an unsupported one, and returns unknown types for its outputs.
     fn refuse(&mut self, node: &Node, refusal: Refusal) -> Result<Vec<Type>, Error> {
         match refusal {
             Refusal::Invalid(reason) => Err(Error::invalid(format!("node {}", node.place()), reason)),
@@ -111,6 +127,7 @@ impl Inference<'_> {
 fn judge(graph: &Graph, node: &Node, options: &Options) -> Result<Vec<Type>, Refusal> {
     let spec = Spec::new(graph, node, options);
     check_known(&spec)?;
+
     let unknown = |body: &Body| {
         body.graph.outputs.iter().any(|output| body.graph.value(output.value).kind == Type::Unknown)
     };
@@ -119,6 +136,7 @@ fn judge(graph: &Graph, node: &Node, options: &Options) -> Result<Vec<Type>, Ref
     {
         return Ok(vec![Type::Unknown; node.outputs.len()]);
     }
+
     let types = types(&spec)?;
     if types.len() < node.outputs.len() {
         return Err(Refusal::invalid(format!(

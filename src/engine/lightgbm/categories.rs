@@ -1,5 +1,9 @@
-//! The pandas categories that a model's category codes stand for. LightGBM's Python package appends them as
-//! the last line, `pandas_categorical`: one list per categorical column, in column order.
+//! Reads the pandas categories that a model's category codes stand for.
+//!
+//! The trees test integer codes, so a value such as `"Oslo"` must be mapped to its index in the list of
+//! categories used in training. LightGBM's Python package appends these lists to the file as its last line,
+//! `pandas_categorical`: one list per categorical column, in column order. The line does not name the
+//! columns, so [`placement`] infers them.
 //!
 //! The line may also have `null` for every other column, which makes the assignment explicit. LightGBM never
 //! writes that form; our Python package does.
@@ -19,11 +23,14 @@ pub(super) fn read(bytes: &[u8], infos: Entry<'_>) -> Result<Vec<Option<Categori
     let Some(lists) = lines.find(|line| !line.is_empty()).and_then(|line| line.strip_prefix(KEY)) else {
         return Ok(vec![None; infos.len()]);
     };
+
     let invalid = |reason: String| Error::invalid("`pandas_categorical`", reason);
     let entries: Option<Vec<Option<Vec<Value>>>> =
         serde_json::from_slice(lists).map_err(|error| invalid(format!("failed to parse: {error}")))?;
     let entries = entries.unwrap_or_default().into_iter().map(|list| list.map(categories).transpose());
     let entries = entries.collect::<Result<Vec<_>, _>>().map_err(invalid)?;
+
+    // A `null` entry means the explicit form, with one entry for every column.
     if entries.iter().any(Option::is_none) {
         return if placement::fits(&entries, &infos) {
             Ok(entries)
@@ -31,16 +38,21 @@ pub(super) fn read(bytes: &[u8], infos: Entry<'_>) -> Result<Vec<Option<Categori
             Err(invalid(placement::MISFIT.to_owned()))
         };
     }
+
     let lists: Vec<_> = entries.into_iter().flatten().collect();
     let declared = lines.find_map(|line| line.strip_prefix(b"[categorical_feature: ")?.strip_suffix(b"]"));
     let declared = String::from_utf8_lossy(declared.unwrap_or_default());
     let places =
         placement::columns(&lists, &infos, &declared).map_err(|reason| invalid(reason.to_owned()))?;
+
     let mut by_column = vec![None; infos.len()];
-    places.into_iter().zip(lists).for_each(|(column, list)| by_column[column] = Some(list));
+    for (column, list) in places.into_iter().zip(lists) {
+        by_column[column] = Some(list);
+    }
     Ok(by_column)
 }
 
+/// Converts one list to the first of strings, integers and floats that fits all its values.
 fn categories(values: Vec<Value>) -> Result<Categories, String> {
     let text = |value: &Value| value.as_str().map(str::to_owned);
     let integer = |value: &Value| match value {
@@ -51,6 +63,7 @@ fn categories(values: Vec<Value>) -> Result<Categories, String> {
             .or_else(|| value.as_f64().filter(|value| value.fract() == 0.0).map(|value| value as i64)),
     };
     let float = |value: &Value| value.as_f64().map(f64::to_bits);
+
     let texts = values.iter().map(text).collect::<Option<_>>().map(CategoryValues::Texts);
     let values = texts
         .or_else(|| values.iter().map(integer).collect::<Option<_>>().map(CategoryValues::Integers))

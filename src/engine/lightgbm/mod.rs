@@ -1,4 +1,5 @@
-//! LightGBM models in the text format.
+//! Decodes LightGBM models in the text format, a header and one block of lines for each tree, to the engine's
+//! tree ensemble.
 //!
 //! The output equals that of `Booster.predict` with all trees of the file, computed in `f64`. Values within
 //! 1e-35 of zero count as zero. Each split specifies whether NaN is treated as zero, NaN as missing, or both
@@ -54,9 +55,11 @@ pub(super) fn decode(bytes: &[u8], limits: &Limits) -> Result<Decoded, Error> {
         Some(line) if line.is("tree") => {}
         Some(_) => return Err(unreadable("its first line is not `tree`")),
     }
+
     let (block, first) = lines.block(&KEYS)?;
     let mut header = Header::read(&block, limits)?;
     header.categories = categories::read(bytes, block.get("feature_infos")?)?;
+
     let mut trees = Vec::new();
     let mut next = first;
     while let Some(entry) = next {
@@ -64,25 +67,31 @@ pub(super) fn decode(bytes: &[u8], limits: &Limits) -> Result<Decoded, Error> {
             return Err(entry.invalid(format!("expected tree number {}", trees.len())));
         }
         Error::limit("the number of trees", trees.len() + 1, forest::Limits::default().trees)?;
+
         let (block, following) = lines.block(&tree::KEYS)?;
         next = following;
         if tree::is_linear(&block)? {
             return Err(unsupported("linear_tree", "trees with linear models in their leaves"));
         }
+
+        // Each boosting iteration adds one tree for each target, in order.
         let target = (trees.len() % header.targets) as u32;
         trees.push(tree::read(&block, &mut lines, target, header.columns, limits)?);
     }
+
     header.boosted(trees).map(Boosted::decoded)
 }
 
 /// The header: the lines before the first tree.
 struct Header {
+    /// The number of values that the trees predict for a row, such as one for each class. Never zero.
     targets: usize,
     columns: usize,
     names: Vec<String>,
     /// The categories of each column.
     categories: Vec<Option<Categories>>,
     objective: Objective,
+    /// Whether the trees are averaged instead of summed, as in a random forest.
     average: bool,
     /// The number of trees, if `tree_sizes` is present.
     trees: Option<usize>,
@@ -94,6 +103,7 @@ impl Header {
         if !VERSIONS.contains(&version.value) {
             return Err(unsupported(version.value, "unknown file format version"));
         }
+
         let whole = |key| block.get(key)?.number::<u32>();
         let targets = whole("num_tree_per_iteration")? as usize;
         let most = forest::Limits::default();
@@ -103,6 +113,7 @@ impl Header {
                 format!("must be positive and equal to `num_tree_per_iteration`, which is {targets}");
             return Err(block.get("num_class")?.invalid(reason));
         }
+
         let last = block.get("max_feature_idx")?;
         let columns = last.number::<u32>()? as usize + 1;
         let names = block.get("feature_names")?;
@@ -111,6 +122,7 @@ impl Header {
         if count != columns {
             return Err(names.invalid(format!("expected {columns} names, got {count}")));
         }
+
         let objective = match block.find("objective") {
             Some(entry) => Objective::read(entry)?,
             None => Objective::custom(),
@@ -120,6 +132,7 @@ impl Header {
                 .get("num_class")?
                 .invalid(format!("expected {expected} for this objective, got {targets}")));
         }
+
         Ok(Header {
             targets,
             columns,
@@ -131,6 +144,7 @@ impl Header {
         })
     }
 
+    /// Checks the number of trees against the header, and assembles the model.
     fn boosted(self, trees: Vec<forest::Tree>) -> Result<Boosted, Error> {
         let count = trees.len();
         let targets = self.targets;
@@ -140,7 +154,7 @@ impl Header {
                 format!("it lists {expected} trees, but the file has {count}"),
             ));
         }
-        if count % targets != 0 {
+        if !count.is_multiple_of(targets) {
             return Err(Error::invalid(
                 "the number of trees",
                 format!("expected a multiple of {targets}, got {count}"),
@@ -149,6 +163,7 @@ impl Header {
         if self.average && count == 0 {
             return Err(Error::invalid("`average_output`", "there are no trees to average"));
         }
+
         let ensemble = Ensemble { trees, targets, aggregate: Aggregate::Running, base: Vec::new() };
         Ok(Boosted {
             dtype: DType::F64,

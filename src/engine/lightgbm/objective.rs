@@ -1,4 +1,8 @@
-//! The effect of each objective on predictions.
+//! Parses the `objective` line of a LightGBM file, such as `binary sigmoid:1`.
+//!
+//! The objective is the loss that the model was trained with. For predictions it determines the *link*, the
+//! function that turns the sum of the trees (the margin) into the result, and the number of *targets*, the
+//! sums computed for each row.
 
 use super::{
     super::{Error, operators::Link},
@@ -26,6 +30,7 @@ impl Objective {
         let mut words = entry.value.split(' ').filter(|word| !word.is_empty());
         let name = words.next().unwrap_or_default();
         let words: Vec<&str> = words.collect();
+
         let parameter = |key: &str| {
             let value = words.iter().find_map(|word| word.strip_prefix(key)?.strip_prefix(':'));
             value.ok_or_else(|| entry.invalid(format!("`{key}` is missing")))
@@ -38,7 +43,9 @@ impl Objective {
             Ok(classes) => Ok(Some(classes)),
             Err(_) => Err(entry.invalid("`num_class` must be a non-negative integer")),
         };
+        // With `sqrt`, the model was trained on the square roots of the labels, so predictions are squared.
         let squared = words.contains(&"sqrt").then_some(Link::SignedSquare);
+
         let (link, targets) = match name {
             "custom" => return Ok(Objective::custom()),
             "regression" | "regression_l1" | "fair" | "quantile" | "mape" => (squared, Some(1)),
@@ -51,6 +58,7 @@ impl Objective {
             "multiclassova" => (Some(Link::Logistic { slope: slope()? }), classes()?),
             _ => return Err(super::unsupported(name, "unknown objective")),
         };
+
         let classes = if name == "binary" { Some(2) } else { targets.filter(|targets| *targets > 1) };
         Ok(Objective { name: name.to_owned(), link, targets, classes })
     }

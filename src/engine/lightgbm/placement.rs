@@ -1,9 +1,17 @@
 //! Assigns the lists in `pandas_categorical` to columns by sequence alignment, since the file does not name
 //! their columns.
 //!
+//! That line of a LightGBM file has a list of categories for each categorical column of the training data. A
+//! category's *code* is its index in the list. The header's `feature_infos` describes what training saw in
+//! each column: `[0:9]` is a range of numbers, `-1:0:1` are category codes, and `none` is a constant.
+//!
 //! The lists are in column order. But LightGBM treats an ordered category as a number, a column of codes may
 //! be categorical without a list, and nothing is recorded about a constant column. So the codes seen in
 //! training decide, and the file is rejected if they are ambiguous.
+//!
+//! [`columns`] aligns twice, by dynamic programming. The first pass finds the assignment with the most
+//! evidence. The second checks that no other assignment is plausible, because a wrong one would silently
+//! change predictions.
 
 use std::{cmp::Ordering, collections::BTreeSet};
 
@@ -13,33 +21,36 @@ use embergrid_types::{Categories, CategoryValues};
 const MAX_CELLS: usize = 1 << 22;
 
 pub(super) const MISFIT: &str = "its lists do not fit the columns";
-const AMBIGUOUS: &str = "a list fits several columns: deploy the model from Python, or edit this last line of the file so that it \
-    has an entry for every column, `null` for those without categories";
+const AMBIGUOUS: &str = "a list fits several columns: deploy the model from Python, or edit this last line \
+    of the file so that it has an entry for every column, `null` for those without categories";
 
 /// A column's entry in `feature_infos`.
 #[derive(Clone, Copy)]
 enum Column {
     /// Non-negative integers up to `highest`.
-    Codes {
-        highest: usize,
-        is_categorical: bool,
-    },
+    Codes { highest: usize, is_categorical: bool },
     /// No tree reads it.
-    Constant {
-        is_categorical: bool,
-    },
+    Constant { is_categorical: bool },
+    /// Numbers that cannot be codes, such as negative or fractional ones.
     Numbers,
 }
 
 impl Column {
+    /// Parses an entry. `is_declared` tells whether the parameter `categorical_feature` lists the column.
     fn of(info: &str, is_declared: bool) -> Column {
+        if info == "none" {
+            return Column::Constant { is_categorical: is_declared };
+        }
+
         let range = info.strip_prefix('[').and_then(|range| range.strip_suffix(']')?.split_once(':'));
         let highest = match range {
-            _ if info == "none" => return Column::Constant { is_categorical: is_declared },
             Some((lowest, highest)) => lowest.parse::<usize>().and(highest.parse()).ok(),
             None => info.split(':').filter_map(|code| code.parse::<usize>().ok()).max(),
         };
-        highest.map_or(Column::Numbers, |highest| Column::Codes { highest, is_categorical: range.is_none() })
+        match highest {
+            Some(highest) => Column::Codes { highest, is_categorical: range.is_none() },
+            None => Column::Numbers,
+        }
     }
 
     /// The highest code seen in training, plus one; `None` if the list cannot belong to this column.
@@ -54,6 +65,7 @@ impl Column {
     /// A score for assigning the list to this column; `None` if it cannot belong to it.
     fn evidence(self, list: &List<'_>) -> Option<u32> {
         let is_exact = self.seen(list.values)? == list.values.len();
+        // A column that LightGBM treats as categorical far outweighs one whose numbers merely could be codes.
         Some(match self {
             Column::Codes { is_categorical, .. } => {
                 (if is_categorical { 4 } else { 1 }) + u32::from(is_exact && list.has_words)
@@ -102,6 +114,7 @@ impl<'a> List<'a> {
 #[derive(Clone, Copy, Default)]
 struct Best {
     evidence: u32,
+    /// Whether another alignment has the same evidence.
     is_tied: bool,
     /// Columns without a list before the last one with a list.
     skipped: usize,
@@ -126,10 +139,12 @@ pub(super) fn columns(
     if lists.len().saturating_mul(spare + 1) > MAX_CELLS {
         return Err("too many lists to match with the columns");
     }
+
     let declared: BTreeSet<usize> = declared.split(',').filter_map(|at| at.parse().ok()).collect();
     let columns: Vec<_> =
         infos.iter().zip(0..).map(|(info, at)| Column::of(info, declared.contains(&at))).collect();
     let lists: Vec<_> = lists.iter().map(List::of).collect();
+
     let places = align(lists.len(), spare, |list, column| columns[column].evidence(&lists[list]))?;
     // Fails if the rival columns allow a second alignment, since all score 0 and it would tie.
     align(lists.len(), spare, |list, column| {
@@ -147,18 +162,20 @@ fn align(
 ) -> Result<Vec<usize>, &'static str> {
     // Indexed by the number of lists, then by the maximum number of skipped columns.
     let mut table = vec![vec![Some(Best::default()); spare + 1]];
-    for at in 0..lists {
+    for list in 0..lists {
         let mut best = None;
-        let row = (0..=spare).map(|skipped| {
-            if let (Some(before), Some(more)) = (table[at][skipped], evidence(at, at + skipped)) {
+        let mut row = Vec::with_capacity(spare + 1);
+        for (skipped, before) in table[list].iter().enumerate() {
+            if let (Some(before), Some(more)) = (*before, evidence(list, list + skipped)) {
                 let here = Best { evidence: before.evidence + more, skipped, ..before };
                 best = Some(best.map_or(here, |best| better(best, here)));
             }
-            best
-        });
-        let row = row.collect();
+            row.push(best);
+        }
         table.push(row);
     }
+
+    // Trace the best alignment back from the last list.
     let mut places = vec![0; lists];
     let mut skipped = spare;
     for (at, place) in places.iter_mut().enumerate().rev() {

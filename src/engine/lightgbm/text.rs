@@ -1,4 +1,9 @@
-//! The text format: `key=value` lines, in one block for the header and one for each tree.
+//! The syntax of LightGBM's text format: `key=value` lines, in one block for the header and one for each
+//! tree.
+//!
+//! A line `Tree=N` starts the block of a tree. [`Lines`] splits the file into [`Block`]s, which borrow their
+//! text, and the caller parses the values that it needs. The file is untrusted, so each list is counted
+//! against the limits before it is allocated.
 
 use std::collections::BTreeMap;
 
@@ -55,6 +60,7 @@ impl<'a> Lines<'a> {
             let (line, rest) = self.rest.split_at(end.unwrap_or(self.rest.len()));
             self.rest = rest.get(1..).unwrap_or_default();
             self.number += 1;
+
             let text = str::from_utf8(line.trim_ascii_end())
                 .map_err(|_| unreadable(format!("line {} is not UTF-8", self.number)))?;
             if !text.is_empty() {
@@ -65,7 +71,7 @@ impl<'a> Lines<'a> {
     }
 
     /// Reads the entries up to the next tree or the end of the trees. Also returns the next `Tree` entry, if
-    /// any.
+    /// any. A key that is not in `keys` is an error.
     pub(super) fn block(&mut self, keys: &[&str]) -> Result<(Block<'a>, Option<Entry<'a>>), Error> {
         let mut block = Block { number: self.number, entries: BTreeMap::new() };
         loop {
@@ -78,10 +84,12 @@ impl<'a> Lines<'a> {
             if line.text == END {
                 return Ok((block, None));
             }
+
             let entry = line.entry();
             if entry.key == "Tree" {
                 return Ok((block, Some(entry)));
             }
+
             if !keys.contains(&entry.key) {
                 return Err(entry.invalid("unknown key"));
             }
@@ -98,12 +106,13 @@ impl<'a> Lines<'a> {
         self.numbers = self.numbers.saturating_add(count);
         Error::limit("the total length of all lists", self.numbers, self.limits.parameters)?;
         budget::hold(count * size_of::<T>()).map_err(|reason| entry.invalid(reason))?;
+
         parts().map(|part| entry.parse(part)).collect()
     }
 }
 
 impl<'a> Line<'a> {
-    /// A line without `=` is a key alone.
+    /// Splits the line into its key and value. A line without `=` is a key with an empty value.
     fn entry(self) -> Entry<'a> {
         let (key, value) = self.text.split_once('=').unwrap_or((self.text, ""));
         Entry { number: self.number, key, value }

@@ -1,4 +1,9 @@
-//! Converts one tree from LightGBM's per-split and per-leaf arrays to nodes.
+//! Converts one tree from LightGBM's per-split and per-leaf arrays to the nodes of the engine's forest.
+//!
+//! The splits come first, in the order of the file, and the leaves follow. A node of the engine either
+//! compares a feature with a threshold, or tests its membership in a [`Set`]: a union of half-open intervals,
+//! given by their sorted *edges*. Sets express categorical splits, and also those numerical splits that send
+//! zero to the other side than its neighbours.
 
 use super::{
     super::{
@@ -60,7 +65,7 @@ pub(super) fn is_linear(block: &Block<'_>) -> Result<bool, Error> {
     })
 }
 
-/// Reads the tree, for one target.
+/// Reads a tree whose leaves add to the output `target`. `columns` is the model's number of features.
 pub(super) fn read<'a>(
     block: &Block<'a>,
     lines: &mut Lines<'a>,
@@ -72,6 +77,7 @@ pub(super) fn read<'a>(
     let leaves = entry.number::<u32>()? as usize;
     let Some(splits) = leaves.checked_sub(1) else { return Err(entry.invalid("expected at least 1, got 0")) };
     let values: Vec<f64> = block.list(lines, "leaf_value", leaves)?;
+
     let mut tree = forest::Tree::default();
     if splits > 0 {
         tree.sets = sets(block, lines, limits)?;
@@ -82,6 +88,7 @@ pub(super) fn read<'a>(
             tree.nodes.push(node);
         }
     }
+
     for value in values {
         tree.nodes.push(Node::Leaf { first: tree.weights.len() as u32, count: 1 });
         tree.weights.push(Weight { target, value });
@@ -89,8 +96,8 @@ pub(super) fn read<'a>(
     Ok(tree)
 }
 
-/// The training rows of the splits, then of the leaves. LightGBM's TreeSHAP uses these counts, not the
-/// weights. Predictions need neither, so a file may lack them.
+/// The covers: the number of training rows that reached each split, then each leaf. LightGBM's TreeSHAP uses
+/// these counts, not the weights. Predictions need neither, so a file may lack them.
 fn covers<'a>(block: &Block<'a>, lines: &mut Lines<'a>, splits: usize) -> Option<Vec<f64>> {
     let mut counts = |key, length| block.list::<f64>(lines, key, length).ok();
     Some([counts("internal_count", splits)?, counts("leaf_count", splits + 1)?].concat())
@@ -121,10 +128,12 @@ impl<'b, 'a> Splits<'b, 'a> {
             let reason = format!("expected a feature index below {columns}, got {feature}");
             return Err(block.get("split_feature")?.invalid(reason));
         }
+
         let thresholds: Vec<f64> = block.list(lines, "threshold", count)?;
         if thresholds.iter().any(|threshold| threshold.is_nan()) {
             return Err(block.get("threshold")?.invalid("a threshold is NaN"));
         }
+
         let decisions = match block.find("decision_type") {
             Some(_) => block.list(lines, "decision_type", count)?,
             None => vec![0; count],
@@ -145,7 +154,9 @@ impl<'b, 'a> Splits<'b, 'a> {
         let decision = self.decisions[index];
         let on_true = self.left[index];
         let on_false = self.right[index];
+
         if decision & CATEGORICAL != 0 {
+            // The threshold of a categorical split is the index of its set.
             let set = threshold as usize;
             if set as f64 != threshold || set >= self.sets {
                 let reason = format!("expected a category set index below {}, got {threshold}", self.sets);
@@ -153,7 +164,9 @@ impl<'b, 'a> Splits<'b, 'a> {
             }
             return Ok(Node::Member { feature, set: set as u32, on_true, on_false, missing_true: false });
         }
+
         let default_left = decision & DEFAULT_LEFT != 0;
+        // The next two bits hold the missing type.
         let missing = match decision & !(CATEGORICAL | DEFAULT_LEFT) {
             0 => Missing::None,
             4 => Missing::Zero,
@@ -163,6 +176,8 @@ impl<'b, 'a> Splits<'b, 'a> {
                 return Err(self.block.get("decision_type")?.invalid(reason));
             }
         };
+
+        // Missing values go in the default direction. Without a missing type, NaN goes wherever zero goes.
         let zero_left = if missing == Missing::Zero { default_left } else { threshold >= 0.0 };
         let missing_true = if missing == Missing::None { zero_left } else { default_left };
         Ok(match at_most(threshold, zero_left) {
@@ -185,6 +200,10 @@ enum Left {
 }
 
 /// `x <= threshold`, except that all values that count as zero go left if `zero_left`, and right otherwise.
+///
+/// The values that count as zero are `-ZERO..=ZERO`. If they lie on or next to their side of the threshold,
+/// one comparison suffices. Otherwise it takes two intervals: with a threshold of -1 and `zero_left`, the
+/// values up to -1 and those around zero go left, but -0.5 goes right.
 fn at_most(threshold: f64, zero_left: bool) -> Left {
     let above = |number: f64| number.next_up();
     match zero_left {
@@ -196,7 +215,9 @@ fn at_most(threshold: f64, zero_left: bool) -> Left {
         false => {
             let mut edges = vec![f64::NEG_INFINITY, -ZERO, above(ZERO)];
             // An infinite threshold leaves the last interval unbounded.
-            edges.extend((threshold < f64::INFINITY).then(|| above(threshold)));
+            if threshold < f64::INFINITY {
+                edges.push(above(threshold));
+            }
             Left::Member(Set { edges })
         }
     }
@@ -225,6 +246,7 @@ fn sets<'a>(block: &Block<'a>, lines: &mut Lines<'a>, limits: &Limits) -> Result
     if count == 0 {
         return Ok(Vec::new());
     }
+
     let entry = block.get("cat_boundaries")?;
     let boundaries: Vec<u32> = block.list(lines, "cat_boundaries", count + 1)?;
     let words: Vec<u32> = lines.list(block.get("cat_threshold")?)?;
@@ -232,6 +254,7 @@ fn sets<'a>(block: &Block<'a>, lines: &mut Lines<'a>, limits: &Limits) -> Result
         return Err(entry
             .invalid(format!("must start at 0 and end at {}, the length of `cat_threshold`", words.len())));
     }
+
     let mut edges = 0;
     let mut sets = Vec::with_capacity(count);
     for range in boundaries.windows(2) {
@@ -247,6 +270,7 @@ fn sets<'a>(block: &Block<'a>, lines: &mut Lines<'a>, limits: &Limits) -> Result
 
 /// The number of transitions between 0 and 1 in a bitset, which is the number of edges of its set.
 fn ends(words: &[u32]) -> usize {
+    // XOR with the bits shifted by one marks each transition. `before` is the top bit of the previous word.
     let mut before = 0;
     let mut ends = 0;
     for word in words {
@@ -256,6 +280,7 @@ fn ends(words: &[u32]) -> usize {
     ends + before as usize
 }
 
+/// Converts a bitset of category codes to a set of intervals.
 fn categories(words: &[u32]) -> Set {
     let bits = |(index, word): (usize, &u32)| {
         let word = *word;
@@ -264,6 +289,7 @@ fn categories(words: &[u32]) -> Set {
     // Categories are 32-bit signed integers, so they are below 2^31.
     let words = &words[..words.len().min(1 << 26)];
     let mut set = Set::of_categories(words.iter().enumerate().flat_map(bits));
+
     // Values between -1 and 0 truncate to category 0.
     if let Some(first) = set.edges.first_mut().filter(|first| **first == 0.0) {
         *first = (-1.0_f64).next_up();

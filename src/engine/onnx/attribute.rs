@@ -1,4 +1,8 @@
-//! Decoding of weights and of attributes other than subgraphs.
+//! Converts the weights and node attributes of an ONNX file from protobuf messages to the engine's types.
+//!
+//! The graph builder calls this for everything but subgraphs. Data is charged to the memory budget for
+//! loading. An unsupported kind of value is no error here: it becomes [`Attribute::Foreign`], a description
+//! for the error of an operator that needs it.
 
 use std::sync::Arc;
 
@@ -25,6 +29,7 @@ impl<'l> Weights<'l> {
         if dtype(proto.data_type).is_none() {
             return Ok(Err(format!("a tensor of {}", element_name(proto.data_type))));
         }
+
         let tensor = tensor(proto, place, self.limits)?;
         self.elements += tensor.data.len();
         Error::limit("the number of elements of all weights", self.elements, self.limits.parameters)?;
@@ -38,7 +43,7 @@ fn hold(bytes: usize, place: &str) -> Result<(), Error> {
     budget::hold(bytes).map_err(|reason| Error::invalid(place, reason))
 }
 
-/// The value of an attribute.
+/// Converts the value of an attribute. `place` names the attribute in errors.
 pub(super) fn value(
     proto: AttributeProto,
     place: &str,

@@ -1,4 +1,10 @@
 //! Builds the graph from the protobuf messages: resolves names to value IDs and rejects inconsistent models.
+//!
+//! ONNX connects nodes by the names of their values. A [`Builder`] builds one graph, and a [`Scope`] holds
+//! the names that are visible in it. A subgraph, such as the body of a Loop, has its own builder and scope. A
+//! name that it does not define is *captured* from the enclosing graph, and becomes an extra input of both
+//! the subgraph and its node. A call of a model-local function is inlined, with the same builder but a new
+//! scope.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -26,6 +32,7 @@ pub(super) fn graph(model: ModelProto, census: Census, limits: &Limits) -> Resul
     let Some(proto) = model.graph else {
         return Err(unreadable("it holds no graph: it is empty or not an ONNX file"));
     };
+
     let functions = Functions::new(model.functions, census, limits)?;
     let mut shared = Shared { limits, weights: Weights::new(limits), functions };
     let mut scope = Scope::new(imports(&model.opset_import)?);
@@ -55,6 +62,7 @@ pub(super) fn domain(name: &str) -> String {
     if name.is_empty() { "ai.onnx".to_owned() } else { name.to_owned() }
 }
 
+/// The version of each imported operator set, by domain.
 pub(super) type Imports = Rc<HashMap<String, i64>>;
 
 /// State shared by all graphs of one model.
@@ -67,10 +75,11 @@ pub(super) struct Shared<'l> {
 /// The name bindings of a graph or of one function call.
 pub(super) struct Scope {
     imports: Imports,
-    /// `None` for an argument that the call omits.
+    /// The value of each name; `None` for an argument that the function call omits.
     pub(super) names: HashMap<String, Option<ValueId>>,
-    /// In a function call: its attributes, and the values that its outputs are bound to.
+    /// In a function call, the attributes of that call.
     pub(super) arguments: Option<Rc<Arguments>>,
+    /// In a function call, the caller's values that the function's outputs are bound to.
     pub(super) results: HashMap<String, ValueId>,
     /// The prefix of its node names.
     pub(super) path: String,
@@ -110,12 +119,13 @@ impl<'s, 'l> Builder<'s, 'l> {
         Builder { shared, graph: Graph::default(), captures: Vec::new() }
     }
 
-    /// The graph, and the names that it captures: they are its last inputs.
+    /// Returns the sorted graph, and the names that it captures, which are its last inputs.
     fn build(mut self, proto: GraphProto, scope: &mut Scope) -> Result<(Graph, Vec<String>), Error> {
         if let Some(sparse) = proto.sparse_initializer.first() {
             let name = sparse.values.as_ref().map_or("", |values| values.name.as_str());
             return Err(Error::invalid(format!("initializer `{name}`"), "sparse tensors are not supported"));
         }
+
         for tensor in proto.initializer {
             self.initializer(&tensor, scope)?;
         }
@@ -126,11 +136,13 @@ impl<'s, 'l> Builder<'s, 'l> {
         for info in &proto.output {
             self.output(info, scope)?;
         }
+
         for (name, id) in &self.captures {
             // The type is a placeholder until that of the captured value is inferred.
             let port = Port { name: name.clone(), dtype: DType::F32, shape: Vec::new(), labels: None };
             self.graph.inputs.push((*id, port));
         }
+
         sort(&mut self.graph, self.shared.limits)?;
         Ok((self.graph, self.captures.into_iter().map(|(name, _)| name).collect()))
     }
@@ -145,6 +157,7 @@ impl<'s, 'l> Builder<'s, 'l> {
         if scope.names.contains_key(&proto.name) {
             return Err(Error::invalid(place, "it is given twice"));
         }
+
         let id = match read {
             Ok(tensor) => self.graph.add_constant(proto.name.clone(), tensor),
             Err(kind) => self.graph.add_value(proto.name.clone(), Type::Foreign(kind)),
@@ -153,7 +166,8 @@ impl<'s, 'l> Builder<'s, 'l> {
         Ok(())
     }
 
-    /// An input is a port, unless an initializer of its name makes it a constant.
+    /// Declares an input of the graph. Old exporters also list the weights as inputs, so one that has an
+    /// initializer of the same name stays a constant.
     fn input(&mut self, info: &ValueInfoProto, scope: &mut Scope) -> Result<(), Error> {
         if let Some(known) = scope.names.get(&info.name) {
             return if self.graph.inputs.iter().any(|(input, _)| Some(*input) == *known) {
@@ -162,6 +176,7 @@ impl<'s, 'l> Builder<'s, 'l> {
                 Ok(())
             };
         }
+
         let kind = kind(info.r#type.as_ref());
         let shape = shape(info, self.shared.limits)?;
         // An unsupported type is reported later, by each operator that reads it.
@@ -181,6 +196,7 @@ impl<'s, 'l> Builder<'s, 'l> {
             None => None,
         };
         let Some(value) = value else { return Err(Error::invalid(place, "no node produces it")) };
+
         let shape = shape(info, self.shared.limits)?;
         self.graph.outputs.push(Output { value, name: info.name.clone(), shape, labels: None });
         Ok(())
@@ -194,6 +210,7 @@ impl<'s, 'l> Builder<'s, 'l> {
         };
         let places: Vec<String> =
             protos.iter().enumerate().map(|(index, proto)| place(proto, index)).collect();
+
         for (proto, place) in protos.iter().zip(&places) {
             for output in proto.output.iter().filter(|output| !output.is_empty()) {
                 if scope.names.contains_key(output) {
@@ -207,6 +224,7 @@ impl<'s, 'l> Builder<'s, 'l> {
                 scope.names.insert(output.clone(), Some(id));
             }
         }
+
         for (index, (proto, place)) in protos.into_iter().zip(places).enumerate() {
             match self.shared.functions.find(&proto) {
                 Some(number) => self.call(number, proto, index, &place, scope)?,
@@ -219,7 +237,8 @@ impl<'s, 'l> Builder<'s, 'l> {
         Ok(())
     }
 
-    /// Resolves a name to a value; `None` for an omitted optional input.
+    /// Resolves a name to a value; `None` for an omitted optional input. In a subgraph, an undefined name
+    /// becomes a capture.
     pub(super) fn read(
         &mut self,
         name: &str,
@@ -235,6 +254,7 @@ impl<'s, 'l> Builder<'s, 'l> {
         if !scope.open {
             return Err(Error::invalid(place, format!("its input `{name}` is not defined")));
         }
+
         let id = self.add(name);
         scope.names.insert(name.to_owned(), Some(id));
         self.captures.push((name.to_owned(), id));
@@ -252,6 +272,7 @@ impl<'s, 'l> Builder<'s, 'l> {
         let op = OpName { domain: domain(&proto.domain), name: proto.op_type };
         // ONNX Runtime assumes the newest ai.onnx.ml where an exporter forgot to import it.
         let version = scope.imports.get(&op.domain).copied().unwrap_or(1);
+
         let mut inputs = Vec::with_capacity(proto.input.len());
         for input in &proto.input {
             inputs.push(self.read(input, scope, place)?);
@@ -259,6 +280,7 @@ impl<'s, 'l> Builder<'s, 'l> {
         let given = |name: &String| scope.names.get(name).copied().flatten();
         let outputs = proto.output.iter().map(given).collect();
         let mut node = Node { name, op, version, inputs, outputs, attributes: BTreeMap::new() };
+
         let own = node.inputs.len();
         for attribute in proto.attribute {
             let Some(attribute) = self.argument(attribute, scope)? else { continue };
@@ -276,7 +298,8 @@ impl<'s, 'l> Builder<'s, 'l> {
         Ok(node)
     }
 
-    /// Builds a subgraph, and appends its captures to the node's inputs.
+    /// Builds a subgraph, and appends its captures to the node's inputs. `own` is the number of the node's
+    /// inputs without any captures.
     fn body(
         &mut self,
         proto: AttributeProto,
@@ -287,6 +310,7 @@ impl<'s, 'l> Builder<'s, 'l> {
     ) -> Result<Attribute, Error> {
         let Some(graph) = proto.g else { return Err(Error::invalid(place, "it holds no graph")) };
         let (graph, names) = Builder::new(self.shared).build(*graph, &mut scope.inner())?;
+
         let mut captures = Vec::with_capacity(names.len());
         for name in names {
             let id = self.read(&name, scope, place)?;

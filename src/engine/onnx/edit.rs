@@ -1,7 +1,13 @@
-//! Adds nodes, inputs and outputs to the graph of an ONNX file.
+//! Adds nodes, inputs and outputs to the graph of an ONNX file, to embed preprocessing and postprocessing
+//! such as a tokenizer.
 //!
-//! New values get names with a prefix of their own. Those of new inputs and outputs become public last, and
-//! any inner value with such a name is renamed first: PyTorch's exporter, for one, calls a value `embedding`.
+//! An [`Editor`] works on the protobuf messages, in which a value is identified by its name. The caller takes
+//! original inputs and outputs away, connects new nodes to them, and calls [`Editor::finish`] for the new
+//! file.
+//!
+//! New values get generated names with a private prefix, so that they do not collide with the model's. New
+//! inputs and outputs receive their public names only at the end, after any inner value with such a name has
+//! been renamed: PyTorch's exporter, for one, calls a value `embedding`.
 
 use std::{collections::HashSet, fmt};
 
@@ -33,15 +39,16 @@ pub(crate) struct Declared {
 
 /// A model that is being changed. The engine sorts nodes when it loads them, so new ones are appended.
 pub(crate) struct Editor {
-    /// Without its graph.
+    /// The model without its graph.
     model: ModelProto,
-    /// Its inputs and outputs are the new and the kept ones.
+    /// The graph. Its lists of inputs and outputs hold only those that have been added or kept so far.
     graph: GraphProto,
     /// The original inputs and outputs that have not been taken.
     inputs: Vec<(Declared, ValueInfoProto)>,
     outputs: Vec<Declared>,
     /// The private and the public name of each new input and output.
     published: Vec<(String, &'static str)>,
+    /// The number of value names generated so far.
     values: usize,
 }
 
@@ -50,9 +57,11 @@ impl Editor {
         if let Some(what) = foreign::recognize(bytes) {
             return Err(unreadable(what));
         }
+
         scan(bytes, limits)?;
         let mut model = ModelProto::decode(bytes).map_err(|error| unreadable(error.to_string()))?;
         let mut graph = model.graph.take().ok_or_else(|| unreadable("it holds no graph"))?;
+
         // Old exporters list the weights among the inputs.
         let weights: HashSet<&str> = graph.initializer.iter().map(|tensor| &*tensor.name).collect();
         let inputs = graph.input.drain(..).filter(|info| !weights.contains(&*info.name));
@@ -60,6 +69,7 @@ impl Editor {
         let inputs = inputs.collect::<Result<_, Error>>()?;
         let outputs = graph.output.drain(..).map(|info| Declared::of(&info, limits));
         let outputs = outputs.collect::<Result<_, _>>()?;
+
         Ok(Editor { model, graph, inputs, outputs, published: Vec::new(), values: 0 })
     }
 
@@ -73,7 +83,7 @@ impl Editor {
     }
 
     pub(crate) fn describe_inputs(&self) -> String {
-        Vec::from_iter(self.inputs().map(Declared::to_string)).join(", ")
+        self.inputs().map(Declared::to_string).collect::<Vec<_>>().join(", ")
     }
 
     /// Removes an input. The caller must [feed](Self::feed) it.
@@ -137,6 +147,7 @@ impl Editor {
     ) -> [String; N] {
         self.model.opset_import.retain(|import| import.domain != domain);
         self.model.opset_import.push(OperatorSetIdProto { domain: domain.to_owned(), version: 1 });
+
         let outputs: [String; N] = std::array::from_fn(|_| self.new_value());
         self.graph.node.push(NodeProto {
             input: vec![input.to_owned()],
@@ -161,6 +172,7 @@ impl Editor {
     pub(crate) fn finish(self) -> types::Result<Vec<u8>> {
         let Editor { model, mut graph, inputs, published, .. } = self;
         graph.input.extend(inputs.into_iter().map(|(_, info)| info));
+
         for (private, public) in published {
             if graph.input.iter().chain(&graph.output).any(|port| port.name == public) {
                 return Err(types::Error::invalid(format!(
@@ -168,9 +180,11 @@ impl Editor {
                 ))
                 .hint("leave one of them out, or rename it in the export"));
             }
+
             rename(&mut graph, public, &format!("{PREFIX}{public}"));
             rename(&mut graph, &private, public);
         }
+
         Ok(ModelProto { graph: Some(graph), ..model }.encode_to_vec())
     }
 
@@ -198,12 +212,20 @@ fn rename(graph: &mut GraphProto, from: &str, to: &str) {
             to.clone_into(name);
         }
     };
-    graph.input.iter_mut().chain(&mut graph.output).for_each(|port| replace(&mut port.name));
-    graph.initializer.iter_mut().for_each(|tensor| replace(&mut tensor.name));
+
+    for port in graph.input.iter_mut().chain(&mut graph.output) {
+        replace(&mut port.name);
+    }
+    for tensor in &mut graph.initializer {
+        replace(&mut tensor.name);
+    }
     for node in &mut graph.node {
-        node.input.iter_mut().chain(&mut node.output).for_each(replace);
-        let bodies = node.attribute.iter_mut().filter_map(|attribute| attribute.g.as_deref_mut());
-        bodies.for_each(|body| rename(body, from, to));
+        for name in node.input.iter_mut().chain(&mut node.output) {
+            replace(name);
+        }
+        for body in node.attribute.iter_mut().filter_map(|attribute| attribute.g.as_deref_mut()) {
+            rename(body, from, to);
+        }
     }
 }
 
@@ -234,7 +256,7 @@ impl From<Declared> for ValueInfoProto {
 
 impl fmt::Display for Declared {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let dims = Vec::from_iter(self.shape.iter().map(Dim::to_string));
+        let dims: Vec<_> = self.shape.iter().map(Dim::to_string).collect();
         write!(f, "`{}` ({} [{}])", self.name, element_name(self.element), dims.join(", "))
     }
 }

@@ -1,4 +1,7 @@
-//! External data: initializers whose bytes lie in files beside the model. Loading a model never opens them.
+//! External data: weights (initializers) whose bytes lie in files beside the ONNX file.
+//!
+//! Loading a model never opens such files, since an uploaded model could name any path on the server.
+//! Instead, the tool that reads a model from disk calls [`read_model`], which copies the data into the model.
 
 use std::{
     fs::File,
@@ -26,11 +29,16 @@ pub fn read_model(path: &Path, limits: &Limits) -> types::Result<Vec<u8>> {
         .map_err(|error| types::Error::from(error).within(path.display()))
 }
 
+/// Copies the external data into the model `bytes`, which were read from `path`.
 fn embed(bytes: Vec<u8>, path: &Path, limits: &Limits) -> Result<Vec<u8>, Error> {
-    // Loading reports what is wrong with a malformed file.
-    let Some(mut model) = scan(&bytes, limits).ok().and_then(|_| ModelProto::decode(&bytes[..]).ok()) else {
+    // A malformed file is returned unchanged, because loading reports what is wrong with it.
+    if scan(&bytes, limits).is_err() {
+        return Ok(bytes);
+    }
+    let Ok(mut model) = ModelProto::decode(&bytes[..]) else {
         return Ok(bytes);
     };
+
     let mut total = bytes.len();
     let initializers = model.graph.iter_mut().flat_map(|graph| &mut graph.initializer);
     for tensor in initializers.filter(|tensor| !tensor.external_data.is_empty()) {
@@ -39,16 +47,19 @@ fn embed(bytes: Vec<u8>, path: &Path, limits: &Limits) -> Result<Vec<u8>, Error>
             .ok_or_else(|| invalid("its external data lacks a valid location, offset or length"))?;
         let unreadable = |error| invalid(&format!("its data in `{}`: {error}", location.file));
         let (mut file, length) = location.open(path).map_err(unreadable)?;
+
         total = total.saturating_add(length);
         if total > limits.bytes {
             return Err(invalid(&format!("with its data the model is longer than {} bytes", limits.bytes)));
         }
+
         let mut data = vec![0; length];
         file.read_exact(&mut data).map_err(unreadable)?;
         tensor.raw_data = data;
         tensor.external_data.clear();
         tensor.data_location = 0;
     }
+
     Ok(if total == bytes.len() { bytes } else { model.encode_to_vec() })
 }
 
@@ -56,7 +67,7 @@ fn embed(bytes: Vec<u8>, path: &Path, limits: &Limits) -> Result<Vec<u8>, Error>
 struct Location<'a> {
     file: &'a str,
     offset: u64,
-    /// `None`: up to the end of the file.
+    /// The length in bytes; `None` if the data extends to the end of the file.
     length: Option<usize>,
 }
 
@@ -79,6 +90,7 @@ impl<'a> Location<'a> {
             path if path.is_file() && path.parent() == model.canonicalize()?.parent() => path,
             _ => file_within(dir, self.file)?,
         };
+
         let mut file = File::open(path)?;
         file.seek(SeekFrom::Start(self.offset))?;
         let rest = usize::try_from(file.metadata()?.len().saturating_sub(self.offset)).unwrap_or(usize::MAX);
@@ -86,8 +98,8 @@ impl<'a> Location<'a> {
     }
 }
 
-/// Resolves a file name that a model states. It refuses path traversal, also by links, because the file is
-/// uploaded.
+/// Resolves a file name that a model states. The named file will be uploaded, so a path that leads out of
+/// `dir`, by `..` or by a link, is refused.
 ///
 /// # Errors
 /// If there is no such file within `dir`.

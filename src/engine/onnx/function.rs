@@ -1,5 +1,9 @@
-//! Model-local functions. Each call is inlined, and the inlined model must stay within the same limits as a
-//! file.
+//! Inlines model-local functions: operators that an ONNX file defines itself, as lists of other nodes.
+//!
+//! The graph builder replaces each call by a copy of the function's nodes, so later stages never see a
+//! function. Nested calls could expand a small file exponentially. Each call therefore adds the function's
+//! [`Tally`], its counts of bytes, nodes and strings, to the model's, and the inlined model must stay within
+//! the same limits as a file.
 
 use std::{collections::HashMap, rc::Rc};
 
@@ -23,6 +27,7 @@ pub(super) type Arguments = HashMap<String, AttributeProto>;
 pub(super) struct Functions<'l> {
     limits: &'l Limits,
     protos: Vec<(Rc<FunctionProto>, Tally)>,
+    /// The index in `protos` of each function, by domain, name and overload.
     numbers: HashMap<[String; 3], usize>,
     /// The stack of calls that are being inlined.
     calls: Vec<usize>,
@@ -39,6 +44,7 @@ impl<'l> Functions<'l> {
                 return Err(Error::invalid(place(proto), "it is defined twice"));
             }
         }
+
         let protos = protos.into_iter().map(Rc::new).zip(census.functions).collect();
         Ok(Functions { limits, protos, numbers, calls: Vec::new(), whole: census.whole })
     }
@@ -52,12 +58,13 @@ impl<'l> Functions<'l> {
         self.numbers.get(&name).copied()
     }
 
-    /// Starts inlining a call.
+    /// Starts inlining a call. Fails on recursion, or if the model would exceed a limit.
     fn enter(&mut self, number: usize) -> Result<Rc<FunctionProto>, Error> {
         let (proto, tally) = &self.protos[number];
         if self.calls.contains(&number) {
             return Err(Error::invalid(place(proto), "it calls itself"));
         }
+
         self.calls.push(number);
         Error::limit("the depth of function calls", self.calls.len(), self.limits.nesting)?;
         self.whole.add(*tally, self.limits)?;
@@ -81,8 +88,8 @@ fn place(proto: &FunctionProto) -> String {
 }
 
 impl Builder<'_, '_> {
-    /// Inlines a call. The function's inputs and outputs are bound to the call's; all its other values are
-    /// new.
+    /// Inlines a call of function `number` by the node at `index`. The function's inputs and outputs are
+    /// bound to the call's; all its other values are new.
     pub(super) fn call(
         &mut self,
         number: usize,
@@ -98,6 +105,7 @@ impl Builder<'_, '_> {
             let reason = format!("expected at most {inputs} inputs and {outputs} outputs");
             return Err(Error::invalid(place, reason));
         }
+
         let mut inner = Scope::new(imports(&function.opset_import)?);
         let called: String = name(&call, index, scope).chars().take(LONGEST_CALL).collect();
         inner.path = format!("{called}/");
@@ -113,6 +121,7 @@ impl Builder<'_, '_> {
             }
         }
         inner.arguments = Some(Rc::new(self.arguments(&function, call.attribute, scope)?));
+
         self.nodes(function.node.clone(), &mut inner)?;
         for (formal, id) in results {
             self.result(formal, id, &inner, &self::place(&function))?;
@@ -147,10 +156,12 @@ impl Builder<'_, '_> {
         if proto.ref_attr_name.is_empty() {
             return Ok(Some(proto));
         }
+
         let Some(arguments) = &scope.arguments else {
             let place = format!("attribute `{}`", proto.name);
             return Err(Error::invalid(place, "`ref_attr_name` is only allowed inside a function"));
         };
+
         let Some(value) = arguments.get(&proto.ref_attr_name) else { return Ok(None) };
         self.shared.functions.count(Tally::attribute(value))?;
         let AttributeProto { name, ref_attr_name, .. } = proto;

@@ -1,4 +1,8 @@
-//! ONNX files: the protobuf, decoded within limits, and the graph built from it.
+//! Reads ONNX files into the engine's graph.
+//!
+//! A file is untrusted, so [`decode`] takes three steps. [`scan`] walks the raw protobuf and checks that
+//! decoding it stays within the limits. Then prost decodes it to the messages of [`proto`]. Last, [`build`]
+//! resolves the names in those messages and builds the graph.
 
 mod attribute;
 mod build;
@@ -26,8 +30,10 @@ pub(super) fn decode(bytes: &[u8], limits: &Limits) -> Result<Graph, Error> {
     if bytes.is_empty() {
         return Err(unreadable("the file is empty"));
     }
+
     let census = scan::scan(bytes, limits)?;
     let model = proto::ModelProto::decode(bytes).map_err(|error| unreadable(error.to_string()))?;
+
     let mut graph = build::graph(model, census, limits)?;
     processing::type_images(&mut graph);
     Ok(graph)

@@ -1,4 +1,8 @@
-//! The declared types and shapes of a graph's inputs and outputs.
+//! Converts the types and shapes that an ONNX file declares for its *ports*, the inputs and outputs of a
+//! graph.
+//!
+//! The engine computes only with tensors. Any other type becomes [`Type::Foreign`], with a description for
+//! the error that type inference reports later.
 
 use super::{
     super::{Dim, Error, Limits, graph::Type},
@@ -29,6 +33,7 @@ pub(super) fn shape(info: &ValueInfoProto, limits: &Limits) -> Result<Vec<Dim>, 
         return Ok(Vec::new());
     };
     Error::limit(format!("`{}`: the number of dimensions", info.name), shape.dim.len(), limits.rank)?;
+
     let dim = |kind: &Option<DimensionKind>| match kind {
         Some(DimensionKind::Value(size)) => usize::try_from(*size).map_or(Dim::Unknown, Dim::Fixed),
         Some(DimensionKind::Param(name)) if !name.is_empty() => Dim::Named(name.clone()),

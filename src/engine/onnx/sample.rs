@@ -1,4 +1,4 @@
-//! Small files for tests.
+//! Builders of small ONNX files, for the unit tests of loading.
 
 use prost::Message;
 
@@ -43,6 +43,7 @@ pub(crate) fn body(name: &str, graph: GraphProto) -> AttributeProto {
     AttributeProto { name: name.to_owned(), kind: attribute::GRAPH, g, ..AttributeProto::default() }
 }
 
+/// The error of loading a model with this graph. Panics if it loads.
 pub(crate) fn refused(graph: GraphProto) -> Error {
     Model::load(&file(graph), Format::Onnx, &Options::default()).expect_err("it is refused")
 }

@@ -1,7 +1,11 @@
-//! A walk over the wire format that counts what decoding would allocate, before anything is decoded.
+//! A walk over the protobuf wire format of an ONNX file that counts what decoding would allocate, before
+//! anything is decoded.
 //!
 //! A message of two bytes in the file becomes a struct of hundreds in memory, so a length limit alone would
 //! let a small file take all memory.
+//!
+//! The walk knows just enough of the schema, in [`field`], to descend into nested messages. It counts nodes,
+//! messages, strings and integers, and fails as soon as a count exceeds its limit.
 
 use prost::Message;
 
@@ -27,9 +31,11 @@ enum Kind {
     Map,
     TensorType,
     Shape,
-    /// `SequenceProto` and `MapProto`, which occur only in golden samples.
+    /// `SequenceProto`, which occurs only in golden samples (stored test inputs and outputs).
     Elements,
+    /// `MapProto`, which also occurs only there.
     Entries,
+    /// A message that is counted, but has no fields to count.
     Leaf,
 }
 
@@ -42,6 +48,7 @@ enum Field {
     Other,
 }
 
+/// The role of field `number` in a message of this kind. The numbers are the tags of `onnx.proto`.
 fn field(kind: Kind, number: u64) -> Field {
     use Field::{Message, Numbers, Other, Text};
     match (kind, number) {
@@ -115,7 +122,8 @@ impl Tally {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Census {
     pub(super) whole: Tally,
-    /// Each function's share, in the order of the file.
+    /// Each model-local function's share, in the order of the file. It is charged again whenever a call is
+    /// inlined.
     pub(super) functions: Vec<Tally>,
 }
 
@@ -156,6 +164,7 @@ struct Walk<'l> {
 }
 
 impl Walk<'_> {
+    /// Walks the fields of one message.
     fn message(&mut self, mut bytes: &[u8], kind: Kind, mut depth: Depth) -> Result<(), Error> {
         depth.graphs += usize::from(kind == Kind::Graph);
         depth.types += usize::from(matches!(kind, Kind::Type | Kind::Elements));
@@ -164,7 +173,10 @@ impl Walk<'_> {
         if depth.types > TYPES {
             return Err(unreadable("types are nested too deeply"));
         }
+
         while !bytes.is_empty() {
+            // A tag has the field number above three bits of wire type: 0 is a varint, 1 has 64 bits, 2 is
+            // length-delimited, and 5 has 32 bits.
             let tag = varint(&mut bytes)?;
             match tag & 7 {
                 0 => {
@@ -185,6 +197,7 @@ impl Walk<'_> {
         Ok(())
     }
 
+    /// Counts a length-delimited field, and descends into it if it is a message.
     fn enter(&mut self, body: &[u8], field: Field, depth: Depth) -> Result<(), Error> {
         let tally = &mut self.census.whole;
         match field {
@@ -192,6 +205,7 @@ impl Walk<'_> {
                 tally.messages += 1;
                 tally.nodes += usize::from(kind == Kind::Node);
                 tally.check(self.limits)?;
+
                 let before = *tally;
                 self.message(body, kind, depth)?;
                 if kind == Kind::Function {
@@ -204,13 +218,14 @@ impl Walk<'_> {
                 Error::limit("the length of a string in bytes", body.len(), self.limits.text)?;
                 tally.check(self.limits)
             }
+            // Each varint ends with its only byte whose top bit is clear.
             Field::Numbers => numbers(body.iter().filter(|byte| **byte < 0x80).count()),
             Field::Other => Ok(()),
         }
     }
 
-    /// Records the cost of a function of size `bytes`. The function itself counts as one node and one
-    /// message.
+    /// Records the cost of a function of size `bytes`, as the growth of the tally since `before`. The
+    /// function itself counts as one node and one message.
     fn function(&mut self, bytes: usize, before: Tally) {
         let now = self.census.whole;
         self.census.functions.push(Tally {

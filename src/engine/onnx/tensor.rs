@@ -1,4 +1,8 @@
-//! Tensors as ONNX stores them: in raw bytes or in a typed list.
+//! Converts an ONNX `TensorProto` to the engine's tensor.
+//!
+//! ONNX stores the elements either as little-endian bytes in `raw_data`, or in a typed list such as
+//! `float_data`. The file is untrusted, so the shape is checked against the limits and against the number of
+//! elements present.
 
 use half::f16;
 
@@ -54,9 +58,10 @@ pub(crate) fn element_name(element: i32) -> String {
     }
 }
 
-/// The shape, if it and its number of elements are within the limits.
+/// The shape and its number of elements. Fails if either exceeds the limits.
 fn shape(proto: &TensorProto, place: &str, limits: &Limits) -> Result<(Vec<usize>, usize), Error> {
     Error::limit(format!("{place}: the number of dimensions"), proto.dims.len(), limits.rank)?;
+
     let mut most = 1_usize;
     let mut shape = Vec::with_capacity(proto.dims.len());
     for &dim in &proto.dims {
@@ -66,6 +71,7 @@ fn shape(proto: &TensorProto, place: &str, limits: &Limits) -> Result<(Vec<usize
         most = most.saturating_mul(size.max(1));
         shape.push(size);
     }
+
     Error::limit(format!("{place}: the number of elements"), most, limits.elements)?;
     let elements = shape.iter().product();
     Ok((shape, elements))
@@ -81,11 +87,13 @@ pub(crate) fn tensor(proto: &TensorProto, place: &str, limits: &Limits) -> Resul
         );
         return Err(Error::invalid(place, reason));
     }
+
     let (shape, elements) = shape(proto, place, limits)?;
     let Some(dtype) = dtype(proto.data_type) else {
         let name = element_name(proto.data_type);
         return Err(Error::invalid(place, format!("tensors of {name} are not supported")));
     };
+
     let data = if proto.raw_data.is_empty() { listed(proto, dtype) } else { raw(&proto.raw_data, dtype) };
     match data {
         Some(data) if data.len() == elements => Ok(Tensor { shape, data }),
@@ -115,6 +123,7 @@ pub(crate) fn raw(bytes: &[u8], dtype: DType) -> Option<Data> {
         let (chunks, rest) = bytes.as_chunks::<N>();
         rest.is_empty().then(|| chunks.iter().map(|chunk| read(*chunk)).collect())
     }
+
     Some(match dtype {
         DType::F32 => Data::F32(chunks(bytes, f32::from_le_bytes)?),
         DType::F64 => Data::F64(chunks(bytes, f64::from_le_bytes)?),
@@ -132,11 +141,13 @@ pub(crate) fn raw(bytes: &[u8], dtype: DType) -> Option<Data> {
     })
 }
 
+/// Reads the elements from the typed list for `dtype`; `None` if one is out of range or not UTF-8.
 fn listed(proto: &TensorProto, dtype: DType) -> Option<Data> {
     /// ONNX stores narrow types in `int32_data`, and `uint32` and `uint64` in `uint64_data`.
     fn narrow<W: Copy, T: TryFrom<W>>(words: &[W]) -> Option<Vec<T>> {
         words.iter().map(|&word| T::try_from(word).ok()).collect()
     }
+
     let words = &proto.int32_data;
     let longs = &proto.uint64_data;
     Some(match dtype {
@@ -207,7 +218,8 @@ mod tests {
             value: "/etc/passwd".into(),
         }];
         let error = tensor(&external, "initializer `w`", &Limits::default()).unwrap_err();
-        let text = "invalid model: initializer `w`: its data is in `/etc/passwd`, which a node does not open: `embergrid model deploy` embeds it";
+        let text = "invalid model: initializer `w`: its data is in `/etc/passwd`, which a node does not \
+                    open: `embergrid model deploy` embeds it";
         assert_eq!(error.to_string(), text);
     }
 }

@@ -9,11 +9,14 @@ use super::{
 };
 
 pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
-    let at = spec.int("axis", 0)?;
+    let axis = spec.int("axis", 0)?;
+
     Ok(Kernel::host(move |args| {
         let rank = args.shape(0)?.len();
         let Tensor { mut shape, data } = args.take(1)?;
-        let at = if at < 0 { at.saturating_add(rank as i64) } else { at };
+
+        // For example, shape `[3]` at axis 1 of a tensor of rank 4 lacks two axes, and becomes `[3, 1, 1]`.
+        let at = if axis < 0 { axis.saturating_add(rank as i64) } else { axis };
         let missing = usize::try_from(at).ok().and_then(|at| rank.checked_sub(at)?.checked_sub(shape.len()));
         match missing {
             Some(missing) => shape.extend(std::iter::repeat_n(1, missing)),

@@ -24,7 +24,9 @@ enum Arithmetic {
     Min,
     /// Adds the inputs; the kernel then divides by their number.
     Mean,
+    /// Mod with `fmod` set: the remainder has the sign of the dividend.
     Fmod,
+    /// Mod without `fmod`: the remainder has the sign of the divisor.
     Modulo,
 }
 
@@ -122,6 +124,7 @@ fn calculate<T: Number>(
             Arithmetic::Div | Arithmetic::Fmod | Arithmetic::Modulo => {}
         }
     }
+
     let function: fn(T, T) -> T = match op {
         Arithmetic::Add | Arithmetic::Mean => T::add,
         Arithmetic::Sub => T::sub,
@@ -154,6 +157,7 @@ fn divide_each<T: Number>(
 fn step(left: TensorView<'_>, right: TensorView<'_>, op: Arithmetic, limit: usize) -> Result<Tensor, Reason> {
     let shape = broadcast(left.shape(), right.shape())?;
     elements(&shape, limit)?;
+
     let data = match (left, right) {
         // Float division cannot fail, so it skips the check of the divisors.
         (TensorView::F32 { shape: x, data: a }, TensorView::F32 { shape: y, data: b })
@@ -171,6 +175,7 @@ fn step(left: TensorView<'_>, right: TensorView<'_>, op: Arithmetic, limit: usiz
     Ok(Tensor { shape: shape.to_vec(), data })
 }
 
+/// Divides the sum of Mean's inputs by their number.
 fn divide(tensor: &mut Tensor, by: usize) {
     match &mut tensor.data {
         Data::F32(data) => data.iter_mut().for_each(|value| *value /= by as f32),
@@ -192,10 +197,12 @@ pub(super) fn arithmetic(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         _ => Arithmetic::Modulo,
     };
     let limit = spec.limits().elements;
+
     Ok(Kernel::host(move |args| {
         if args.len() == 1 {
             return args.take(0);
         }
+
         let mut sum = step(args.view(0)?, args.view(1)?, op, limit)?;
         for input in 2..args.len() {
             sum = step(sum.view(), args.view(input)?, op, limit)?;
@@ -215,6 +222,8 @@ pub(super) fn pow(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let exponent = args.view(1)?;
         let shape = broadcast(base.shape(), exponent.shape())?;
         elements(&shape, limit)?;
+
+        // Squaring `f32` values needs only a multiplication.
         let data =
             if let (TensorView::F32 { data, .. }, TensorView::F32 { data: [2.0], .. }) = (base, exponent) {
                 Data::F32(data.iter().map(|value| value * value).collect())
@@ -227,6 +236,7 @@ pub(super) fn pow(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
+/// Raises a base to an exponent of another type, by way of `f64`.
 fn mixed_pow(base: TensorView<'_>, exponent: TensorView<'_>, shape: &Dims) -> Result<Data, Reason> {
     let base_f64 = super::cast::to_f64(base)?;
     let exponent_f64 = super::cast::to_f64(exponent)?;
@@ -243,13 +253,17 @@ pub(super) fn comparison(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         _ => Comparison::GreaterOrEqual,
     };
     let limit = spec.limits().elements;
+
     Ok(Kernel::host(move |args| {
         let left = args.view(0)?;
         let right = args.view(1)?;
         let shape = broadcast(left.shape(), right.shape())?;
         elements(&shape, limit)?;
+
         let data = each_view!(left, a => {
-            let b = right.like(a).ok_or_else(|| format!("cannot compare {} with {}", left.dtype(), right.dtype()))?;
+            let b = right
+                .like(a)
+                .ok_or_else(|| format!("cannot compare {} with {}", left.dtype(), right.dtype()))?;
             compare((left.shape(), a), (right.shape(), b), &shape, op)
         });
         Ok(Tensor::new(shape.to_vec(), Data::Bool(data)))
@@ -273,6 +287,7 @@ pub(super) fn logic(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         _ => Logic::Xor,
     };
     let limit = spec.limits().elements;
+
     Ok(Kernel::host(move |args| {
         let (TensorView::Bool { shape: x, data: a }, TensorView::Bool { shape: y, data: b }) =
             (args.view(0)?, args.view(1)?)
@@ -281,6 +296,7 @@ pub(super) fn logic(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         };
         let shape = broadcast(x, y)?;
         elements(&shape, limit)?;
+
         let data = zip((x, a), (y, b), &shape, |left, right| match op {
             Logic::And => left & right,
             Logic::Or => left | right,

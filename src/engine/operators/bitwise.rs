@@ -1,4 +1,7 @@
-//! BitwiseAnd, BitwiseOr, BitwiseXor, BitwiseNot, BitShift and BitCast.
+//! The ONNX operators on the bits of elements.
+//!
+//! BitwiseAnd, BitwiseOr, BitwiseXor and BitShift combine two integer tensors with broadcasting, and
+//! BitwiseNot inverts one. BitCast reinterprets elements as another type of the same width.
 
 use super::{
     super::{
@@ -92,6 +95,7 @@ impl Bitwise {
     }
 }
 
+/// Builds the kernel of BitwiseAnd, BitwiseOr, BitwiseXor or BitShift.
 pub(super) fn pair(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let op = match (spec.op().name.as_str(), spec.text("direction", "")?) {
         ("BitwiseAnd", _) => Bitwise::And,
@@ -104,11 +108,13 @@ pub(super) fn pair(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         }
     };
     let limit = spec.limits().elements;
+
     Ok(Kernel::host(move |args| {
         let left = args.view(0)?;
         let right = args.view(1)?;
         let shape = broadcast(left.shape(), right.shape())?;
         elements(&shape, limit)?;
+
         macro_rules! each {
             ($($kind:ident),*) => {
                 match (left, right) {
@@ -151,6 +157,7 @@ pub(super) fn bit_cast_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     Ok(vec![to])
 }
 
+/// Reads the attribute `to`, the type that BitCast outputs.
 fn target(spec: &Spec<'_>) -> Result<DType, Refusal> {
     let to = i32::try_from(spec.int("to", 0)?).unwrap_or(0);
     onnx::dtype(to).ok_or_else(|| Refusal::unsupported(format!("target type {}", onnx::element_name(to))))
@@ -164,6 +171,7 @@ pub(super) fn bit_cast(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         if tensor.dtype() == to {
             return Ok(tensor);
         }
+
         let data = onnx::raw(&bytes(&tensor.data)?, to);
         let data = data.ok_or_else(|| format!("cannot reinterpret {} as {to}", tensor.dtype()))?;
         Ok(Tensor { shape: tensor.shape, data })
@@ -177,7 +185,9 @@ fn bytes(data: &Data) -> Result<Vec<u8>, Reason> {
             match data {
                 $(Data::$kind(data) => data.iter().flat_map(|value| value.to_le_bytes()).collect(),)*
                 Data::Bool(data) => data.iter().map(|&value| u8::from(value)).collect(),
-                Data::Str(_) | Data::Bytes(_) => return Err("cannot reinterpret the bits of strings".to_owned()),
+                Data::Str(_) | Data::Bytes(_) => {
+                    return Err("cannot reinterpret the bits of strings".to_owned());
+                }
             }
         };
     }

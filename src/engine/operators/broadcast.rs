@@ -1,4 +1,9 @@
 //! NumPy-style broadcasting, limits on output shapes, and strided loops over tensors.
+//!
+//! The operators share these helpers. Broadcasting copies nothing: an axis that is repeated gets stride 0,
+//! and the loops follow the strides. Shapes come from the model and its inputs, so a kernel calls
+//! [`elements`] before it allocates. That checks the size, and charges the *budget*, the memory and work that
+//! a run may use.
 
 use smallvec::SmallVec;
 
@@ -10,6 +15,7 @@ pub(super) type Dims = SmallVec<[usize; 8]>;
 /// The shape to which `left` and `right` broadcast, by NumPy's rules.
 pub(crate) fn broadcast(left: &[usize], right: &[usize]) -> Result<Dims, Reason> {
     let rank = left.len().max(right.len());
+    // Shapes are aligned at their last axes, and a missing leading axis has size 1.
     let size =
         |shape: &[usize], axis: usize| (axis + shape.len()).checked_sub(rank).map_or(1, |at| shape[at]);
     let dim = |axis| match (size(left, axis), size(right, axis)) {
@@ -85,6 +91,7 @@ pub(super) fn walk<const N: usize>(
     let mut offsets = [0; N];
     for _ in 0..count {
         visit(offsets);
+        // Advance like an odometer: an axis that reaches its end is rewound, and carries into the one before.
         for axis in (0..target.len()).rev() {
             index[axis] += 1;
             for (offset, strides) in offsets.iter_mut().zip(strides) {
@@ -118,15 +125,20 @@ impl<const N: usize> Runs<N> {
         let mut len = 1;
         let mut steps = [1; N];
         while let Some(axis) = rank.checked_sub(1) {
-            let own = strides.map(|strides| strides[axis]);
+            let axis_steps = strides.map(|strides| strides[axis]);
             match target[axis] {
+                // An axis of size 1 never advances, so its strides do not matter.
                 1 => {}
-                _ if len == 1 => steps = own,
-                _ if own == steps.map(|step| step * len) => {}
+                // The innermost longer axis sets the strides of the run.
+                _ if len == 1 => steps = axis_steps,
+                // A further axis joins the run if, in every tensor, it continues where the run ends.
+                _ if axis_steps == steps.map(|step| step * len) => {}
                 _ => break,
             }
-            (rank, len) = (axis, len * target[axis]);
+            rank = axis;
+            len *= target[axis];
         }
+
         Runs {
             outer: Dims::from_slice(&target[..rank]),
             strides: strides.map(|strides| Dims::from_slice(&strides[..rank])),
@@ -143,9 +155,9 @@ impl<const N: usize> Runs<N> {
             Some((&count, outer)) => {
                 let steps = self.strides.each_ref().map(|strides| strides[outer.len()]);
                 walk(outer, self.strides.each_ref().map(|strides| &strides[..]), |start| {
-                    (0..count).for_each(|run| {
-                        visit(std::array::from_fn(|tensor| start[tensor] + run * steps[tensor]))
-                    });
+                    for run in 0..count {
+                        visit(std::array::from_fn(|tensor| start[tensor] + run * steps[tensor]));
+                    }
                 });
             }
         }
@@ -194,9 +206,12 @@ type Both = [usize; 2];
 fn each_run_of_pair(shapes: [&[usize]; 2], target: &[usize], visit: &mut dyn FnMut(Both, usize, Both)) {
     let count: usize = target.iter().product();
     let lens: Both = shapes.map(|shape| shape.iter().product());
+
+    // If each tensor is either complete or a single element, one run covers the whole output.
     if lens.iter().all(|len| *len == count || *len == 1) {
         return visit([0, 0], count, lens.map(|len| usize::from(len == count)));
     }
+
     let runs = Runs::new(target, [&strides(shapes[0], target), &strides(shapes[1], target)]);
     runs.each(&mut |offsets| visit(offsets, runs.len, runs.steps));
 }

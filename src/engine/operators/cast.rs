@@ -14,11 +14,13 @@ use super::{
     Refusal, Spec,
 };
 
+/// Returns the output types of a cast. Refuses to format floats and bools as strings.
 fn possible(from: DType, to: DType) -> Result<Vec<DType>, Refusal> {
     let text = matches!((from, to), (DType::F32 | DType::F64 | DType::F16 | DType::Bool, DType::Str));
     if text { Err(Refusal::unsupported(format!("casting {from} to str"))) } else { Ok(vec![to]) }
 }
 
+/// Reads the attribute `to`.
 pub(super) fn target(spec: &Spec<'_>) -> Result<DType, Refusal> {
     let to = spec.int("to", 0)?;
     let element = i32::try_from(to).unwrap_or(0);
@@ -72,6 +74,7 @@ pub(super) fn convert(tensor: Tensor, to: DType) -> Result<Tensor, Reason> {
     if from == to {
         return Ok(tensor);
     }
+
     let data = match &tensor.data {
         Data::F32(data) => floats(data, to),
         Data::F64(data) => floats(data, to),
@@ -99,6 +102,7 @@ fn widened(data: &[f16]) -> Vec<f32> {
     data.iter().map(|value| value.to_f32()).collect()
 }
 
+/// Converts each element with `as`.
 fn each<T: Source + AsPrimitive<U>, U: Copy + 'static>(data: &[T]) -> Vec<U> {
     data.iter().map(|value| value.as_()).collect()
 }
@@ -110,6 +114,7 @@ fn floats<T: Source + Into<f64>>(data: &[T], to: DType) -> Option<Data> {
         DType::I16 | DType::I8 | DType::U16 | DType::U8 => integers(&each::<T, i32>(data), to),
         DType::U32 => integers(&each::<T, i64>(data), to),
         DType::U64 => {
+            // `as u64` would turn a negative float into 0. By way of `i64` it wraps.
             let unsigned = |&value: &T| {
                 if value.into() < 0.0 { AsPrimitive::<i64>::as_(value) as u64 } else { value.as_() }
             };
@@ -127,6 +132,7 @@ fn integers<T: Source + Display>(data: &[T], to: DType) -> Option<Data> {
     }
 }
 
+/// Casts to a numeric type or to `bool`. Returns `None` for any other target.
 fn numbers<T: Source>(data: &[T], to: DType) -> Option<Data> {
     Some(match to {
         DType::F32 => Data::F32(each(data)),
@@ -146,6 +152,7 @@ fn numbers<T: Source>(data: &[T], to: DType) -> Option<Data> {
     })
 }
 
+/// Parses strings as numbers. Returns `None` if `to` is not a numeric type.
 fn parsed(texts: &[String], to: DType) -> Result<Option<Data>, Reason> {
     fn each<T: FromStr>(texts: &[String]) -> Result<Vec<T>, Reason> {
         let parse = |text: &String| {
@@ -153,6 +160,7 @@ fn parsed(texts: &[String], to: DType) -> Result<Option<Data>, Reason> {
         };
         texts.iter().map(parse).collect()
     }
+
     Ok(Some(match to {
         DType::F32 => Data::F32(each(texts)?),
         DType::F64 => Data::F64(each(texts)?),

@@ -24,6 +24,7 @@ pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         other => return Err(Refusal::unsupported(format!("metric `{other}`"))),
     };
     let limit = spec.limits().elements;
+
     Ok(Kernel::host(move |args| {
         let left = args.view(0)?;
         let right = args.view(1)?;
@@ -37,6 +38,7 @@ pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         if columns != width {
             return Err(format!("expected equally many columns in `A` and `B`, got {columns} and {width}"));
         }
+
         budget::products(elements(&[rows, others], limit)?, columns)?;
         let data = match (left, right) {
             (TensorView::F32 { data: left, .. }, TensorView::F32 { data: right, .. }) => {

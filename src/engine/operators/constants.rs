@@ -1,4 +1,5 @@
-//! Constant, ConstantOfShape and Range.
+//! The ONNX operators that generate a tensor: Constant from an attribute, ConstantOfShape by repeating one
+//! value, and Range as an arithmetic sequence.
 
 use std::sync::Arc;
 
@@ -17,6 +18,7 @@ pub(crate) fn held(spec: &Spec<'_>) -> Result<Arc<Tensor>, Refusal> {
     if let Some(tensor) = spec.tensor("value")? {
         return Ok(Arc::clone(tensor));
     }
+
     let tensor = if let Some(values) = spec.floats("value_floats")? {
         Tensor::f32([values.len()], values.to_vec())
     } else if let Some(values) = spec.ints("value_ints")? {
@@ -44,6 +46,7 @@ pub(super) fn constant(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     Ok(Kernel::host(move |_| Ok((*tensor).clone())))
 }
 
+/// The element that ConstantOfShape repeats: the attribute `value`, or an `f32` zero.
 pub(super) fn filler(spec: &Spec<'_>) -> Result<Tensor, Refusal> {
     match spec.tensor("value")? {
         None => Ok(Tensor::f32([1], vec![0.0])),
@@ -89,6 +92,7 @@ pub(super) fn range(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let start = args.view(0)?;
         let end = args.view(1)?;
         let step = args.view(2)?;
+
         macro_rules! count {
             ($kind:ident, $type:ty) => {{
                 let (
@@ -104,6 +108,7 @@ pub(super) fn range(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
                 Ok(Tensor::new([count], Data::$kind(data)))
             }};
         }
+
         match start.dtype() {
             DType::F32 => count!(F32, f32),
             DType::F64 => count!(F64, f64),
@@ -114,6 +119,7 @@ pub(super) fn range(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
+/// Returns the number of elements of a range, checked against `limit`.
 fn steps(start: f64, end: f64, step: f64, limit: usize) -> Result<usize, Reason> {
     let count = ((end - start) / step).ceil().max(0.0);
     if !count.is_finite() {

@@ -26,6 +26,7 @@ pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         exclusive: spec.flag("exclusive", false)?,
         reverse: spec.flag("reverse", false)?,
     };
+
     Ok(Kernel::host(move |args| {
         let view = args.view(0)?;
         let [at] = ints(args.view(1)?)?[..] else { return Err("expected a scalar `axis`".to_owned()) };
@@ -41,6 +42,7 @@ fn refused(dtype: DType) -> Reason {
     format!("expected a numeric input, got {dtype}")
 }
 
+/// The options of a running sum or product.
 #[derive(Clone, Copy, Debug)]
 struct Running {
     product: bool,
@@ -51,6 +53,7 @@ struct Running {
 }
 
 impl Running {
+    /// Accumulates along the middle axis of `data`, viewed as `[before, along, after]`.
     fn over<T: Number>(self, data: &[T], (before, along, after): (usize, usize, usize)) -> Vec<T> {
         let mut out = data.to_vec();
         for block in 0..before {

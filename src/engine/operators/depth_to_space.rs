@@ -1,4 +1,8 @@
 //! DepthToSpace and SpaceToDepth: move blocks of pixels between the channel axis and the spatial axes.
+//!
+//! With `blocksize` 2, DepthToSpace turns `[N, 4 * C, H, W]` into `[N, C, 2 * H, 2 * W]`, and SpaceToDepth
+//! does the reverse. Each is a transposition of the input viewed with six axes, which a [`Shuffle`]
+//! describes.
 
 use super::{
     super::{
@@ -25,9 +29,10 @@ pub(super) fn shuffle(
 ) -> Result<impl Fn(&[usize]) -> Result<Shuffle, Reason> + use<>, Refusal> {
     let (block, channels_first) = blocks(spec)?;
     let limit = spec.limits().elements;
-    let of = if spec.op().name == "DepthToSpace" { depth_to_space } else { space_to_depth };
+    let describe = if spec.op().name == "DepthToSpace" { depth_to_space } else { space_to_depth };
+
     Ok(move |shape: &[usize]| {
-        let shuffle = of(shape.try_into().map_err(|_| not_images(shape))?, block, channels_first)?;
+        let shuffle = describe(shape.try_into().map_err(|_| not_images(shape))?, block, channels_first)?;
         elements(&shuffle.shape, limit)?;
         Ok(shuffle)
     })
@@ -38,9 +43,10 @@ pub(super) fn move_blocks(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     Ok(Kernel::host(move |args| {
         let view = args.view(0)?;
         let Shuffle { split, order, shape } = shuffle(view.shape())?;
+
         let steps = row_major(&split);
-        let sizes = order.map(|at| split[at]);
-        let steps = order.map(|at| steps[at]);
+        let sizes = order.map(|axis| split[axis]);
+        let steps = order.map(|axis| steps[axis]);
         Ok(Tensor { shape, data: each_width!(view, data => Element::data(walked(data, &sizes, &steps))) })
     }))
 }
@@ -51,6 +57,7 @@ fn blocks(spec: &Spec<'_>) -> Result<(usize, bool), Refusal> {
     if size == 0 {
         return Err(Refusal::invalid("expected a positive `blocksize`"));
     }
+
     match spec.text("mode", "DCR")? {
         "DCR" => Ok((size, false)),
         "CRD" => Ok((size, true)),
@@ -60,8 +67,9 @@ fn blocks(spec: &Spec<'_>) -> Result<(usize, bool), Refusal> {
 
 fn depth_to_space(old: [usize; 4], block: usize, channels_first: bool) -> Result<Shuffle, Reason> {
     let [batch, depth, height, width] = old;
-    let channels = block.checked_mul(block).filter(|area| depth.is_multiple_of(*area));
-    let channels = depth / channels.ok_or_else(|| misfit(&old, block))?;
+    let area = block.checked_mul(block).filter(|area| depth.is_multiple_of(*area));
+    let channels = depth / area.ok_or_else(|| misfit(&old, block))?;
+
     let shape = vec![batch, channels, height.saturating_mul(block), width.saturating_mul(block)];
     Ok(if channels_first {
         Shuffle { split: [batch, channels, block, block, height, width], order: [0, 1, 4, 2, 5, 3], shape }
@@ -75,6 +83,7 @@ fn space_to_depth(old: [usize; 4], block: usize, channels_first: bool) -> Result
     if !height.is_multiple_of(block) || !width.is_multiple_of(block) {
         return Err(misfit(&old, block));
     }
+
     let rows = height / block;
     let columns = width / block;
     Ok(Shuffle {

@@ -1,4 +1,5 @@
-//! Support for kernels that are generic over `f32` and `f64`.
+//! Support for kernels that are generic over `f32` and `f64`: the trait [`Float`], a macro that picks the
+//! type at run time, and the type inference that such operators share.
 
 use super::{
     super::{DType, Data, TensorView, plan::Reason, tensor::Element},
@@ -70,6 +71,7 @@ pub(super) fn shared_float(spec: &Spec<'_>) -> Result<DType, Refusal> {
     if spec.mixes_halves() {
         return Err(Refusal::invalid("expected inputs of the same type, got f16 and a wider float"));
     }
+
     for input in (1..spec.inputs()).filter(|&input| spec.has(input)) {
         let other = spec.dtype(input)?;
         if other != dtype {

@@ -1,4 +1,8 @@
 //! DFT and STFT: the discrete Fourier transform along an axis, and of each frame of a signal.
+//!
+//! ONNX stores a complex number along a tensor's last axis, which has size 2, or 1 for real values. Both
+//! operators compute in `f64` with `rustfft`. STFT copies its windowed frames into one tensor, and transforms
+//! that as DFT does.
 
 use rustfft::{FftDirection, FftPlanner, num_complex::Complex64 as Complex};
 
@@ -29,10 +33,13 @@ pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
 
 /// Reads an optional input that must be a positive integer scalar.
 fn length(args: &Args<'_, '_>, input: usize) -> Result<Option<usize>, Reason> {
-    match args.has(input).then(|| args.view(input).and_then(ints)).transpose()?.as_deref() {
-        None => Ok(None),
-        Some([length]) if *length > 0 => Ok(usize::try_from(*length).ok()),
-        Some(other) => Err(format!("expected input {input} to be a positive scalar, got {other:?}")),
+    if !args.has(input) {
+        return Ok(None);
+    }
+
+    match &ints(args.view(input)?)?[..] {
+        [length] if *length > 0 => Ok(usize::try_from(*length).ok()),
+        other => Err(format!("expected input {input} to be a positive scalar, got {other:?}")),
     }
 }
 
@@ -49,6 +56,7 @@ pub(super) fn dft(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     // Since opset 20, the axis is an input.
     let fixed = if spec.version() < 20 { Some(spec.int("axis", 1)?) } else { None };
     let limit = spec.limits().elements;
+
     Ok(Kernel::host(move |args| {
         let view = args.view(0)?;
         let at = match (fixed, args.has(2)) {
@@ -65,6 +73,8 @@ pub(super) fn dft(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
                 "`axis` must not be the last axis, which holds the real and imaginary parts".to_owned()
             );
         }
+
+        // By default, a one-sided spectrum of `n` frequencies is inverted to `2 * (n - 1)` samples.
         let size = view.shape()[at];
         let whole = if sides.inverse && sides.one { size.saturating_sub(1).saturating_mul(2) } else { size };
         let length = length(args, 1)?.unwrap_or(whole);
@@ -86,6 +96,7 @@ fn complex(view: TensorView<'_>) -> Result<Vec<Complex>, Reason> {
     }
 }
 
+/// Transforms along the axis `at`, which is first truncated or padded with zeros to `length`.
 fn transformed(
     view: TensorView<'_>,
     at: usize,
@@ -97,11 +108,13 @@ fn transformed(
     let mut shape = view.shape().to_vec();
     let parts = shape.pop();
     let (before, along, after) = around(&shape, at);
+
     let Sides { inverse, one } = sides;
     if one && inverse != (parts == Some(2)) {
         let given = if inverse { "complex" } else { "real" };
         return Err(format!("`onesided` requires a {given} input"));
     }
+
     let kept = if one && !inverse { length / 2 + 1 } else { length };
     let real = one && inverse;
     shape[at] = kept;
@@ -111,9 +124,11 @@ fn transformed(
     }
     // The transform needs its full length, even if only one side is kept.
     elements(&[before, length, after, 2], limit)?;
+
     let direction = if inverse { FftDirection::Inverse } else { FftDirection::Forward };
     let transform = FftPlanner::new().plan_fft(length, direction);
     let scale = if inverse { 1.0 / length as f64 } else { 1.0 };
+
     let mut out = vec![Complex::default(); before * kept * after];
     let mut line = Vec::with_capacity(length);
     for block in 0..before {
@@ -130,6 +145,7 @@ fn transformed(
             }
         }
     }
+
     let numbers = if real {
         out.into_iter().map(|value| value.re).collect()
     } else {
@@ -157,11 +173,13 @@ pub(super) fn stft(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         return Err(Refusal::invalid("expected `window` to have the type of `signal`"));
     }
     let limit = spec.limits().elements;
+
     Ok(Kernel::host(move |args| {
         let view = args.view(0)?;
         let &[batch, size, parts] = view.shape() else {
             return Err(format!("expected `signal` of rank 3, got shape {:?}", view.shape()));
         };
+
         let step = length(args, 1)?.ok_or("`frame_step` is missing")?;
         let window = if args.has(2) { Some(to_f64(args.view(2)?)?) } else { None };
         let whole = window.as_ref().map_or(size, Vec::len);
@@ -171,6 +189,7 @@ pub(super) fn stft(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
                 "expected a `frame_length` from 1 to {size} that matches `window` ({whole}), got {frame}"
             ));
         }
+
         let frames = (size - frame) / step + 1;
         elements(&[batch, frames, frame, 2], limit)?;
         let signal = to_f64(view)?;
@@ -184,6 +203,7 @@ pub(super) fn stft(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
                 }
             }
         }
+
         let framed = Tensor::new([batch, frames, frame, parts], of_f64(framed, DType::F64)?);
         let spectrum = transformed(framed.view(), 2, frame, Sides { inverse: false, one }, limit)?;
         super::cast::convert(spectrum, view.dtype())

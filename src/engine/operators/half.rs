@@ -30,6 +30,7 @@ pub(super) fn types(operator: &Operator, spec: &Spec<'_>) -> Result<(Vec<DType>,
         Ok(types) => return Ok((types, Width::Own)),
         Err(refusal) => refusal,
     };
+
     if !(0..spec.inputs()).any(|input| spec.dtype(input) == Ok(DType::F16)) {
         return Err(refusal);
     }
@@ -53,8 +54,11 @@ pub(super) fn compile(operator: &Operator, spec: &Spec<'_>) -> Result<Kernel, Re
     let (types, width) = types(operator, spec)?;
     // The nodes of a subgraph charge the budget for their own strings.
     let texts = types.contains(&DType::Str) && !spec.has_bodies();
+
+    // Flag the outputs that the kernel computes as `f32`, but that the graph reads as `f16`.
     let rounded = |(output, dtype)| dtype == DType::F32 && spec.output(output) == Some(DType::F16);
     let rounded: Vec<bool> = types.into_iter().enumerate().map(rounded).collect();
+
     let kernel = |spec: &Spec<'_>| -> Result<Kernel, Refusal> {
         let kernel = (operator.kernel)(spec)?;
         Ok(if texts { kernel.with_texts(spec.longest_text()) } else { kernel })
@@ -66,11 +70,14 @@ pub(super) fn compile(operator: &Operator, spec: &Spec<'_>) -> Result<Kernel, Re
     }
 }
 
+/// Wraps a kernel so that its `f16` inputs are converted to `f32` if `widens` is set, and the outputs flagged
+/// in `rounded` are converted to `f16`.
 fn with_conversions(kernel: Kernel, widens: bool, rounded: Vec<bool>) -> Kernel {
     Kernel::whole(move |mut inputs| {
         for input in inputs.iter_mut().flatten().filter(|input| widens && input.dtype() == DType::F16) {
             *input = widen(input)?;
         }
+
         let outputs = evaluate(&kernel, &inputs)?;
         let round = |(output, rounded)| if rounded { convert(output, DType::F16) } else { Ok(output) };
         outputs.into_iter().zip(rounded.iter().copied()).map(round).collect()

@@ -18,9 +18,12 @@ pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     // Before opset 13, all axes from `axis` on are flattened into one.
     let flattens = spec.version() < 13;
     let at = spec.int("axis", if flattens { 1 } else { -1 })?;
+
     Ok(Kernel::host(move |args| {
         let view = args.view(0)?;
         let shape = view.shape();
+
+        // View the input as `[before, along, after]`, where `along` is the axis to search.
         let layout = match flattens {
             true => {
                 let at = if at == shape.len() as i64 { shape.len() } else { axis(at, shape.len())? };
@@ -28,6 +31,7 @@ pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
             }
             false => around(shape, axis(at, shape.len())?),
         };
+
         match view {
             TensorView::F32 { data, .. } => Ok(Tensor::f32(shape, marked(data, layout))),
             TensorView::F64 { data, .. } => Ok(Tensor::new(shape, Data::F64(marked(data, layout)))),

@@ -1,5 +1,9 @@
-//! MatMul and Gemm, and Dense (internal), a native layer with constant weights. Gemm runs on burn, and so
-//! does MatMul, except for `f32` on the native backend.
+//! The matrix products: MatMul, Gemm, and Dense (internal), a native layer with constant weights.
+//!
+//! Gemm runs on burn, the tensor library, and so does MatMul, except for `f32` on the native backend. The
+//! native kernels multiply by *panels*: the right matrix, packed for SIMD. Dense packs its weights once, at
+//! load, while MatMul packs at each call. All of them charge their work to the run's budget before they
+//! compute.
 
 use std::sync::OnceLock;
 
@@ -33,6 +37,7 @@ pub(super) fn float_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
             )));
         }
     }
+
     if dtype.is_float() { Ok(vec![dtype]) } else { Err(Refusal::unsupported(format!("input type {dtype}"))) }
 }
 
@@ -64,6 +69,7 @@ impl Factors {
         if inner != depth {
             return Err(misfit());
         }
+
         Ok(Factors { batch: broadcast(outer(left), outer(right))?, rows, inner, columns })
     }
 
@@ -91,12 +97,15 @@ impl Factors {
     ) -> Result<(), Reason> {
         let rows = self.rows.unwrap_or(1);
         let [inner, columns] = self.right();
+
+        // A single right matrix multiplies all left rows in one call.
         let count = if right.len() == inner * columns { 1 } else { self.batch.iter().product() };
         budget::work(count.saturating_mul(MATRIX_WORK + inner * (columns / 4 + ROW_WORK)))?;
         if count == 1 {
             multiply(left, right, out);
             return Ok(());
         }
+
         let steps = [left_shape, right_shape].map(|shape| strides(outer(shape), &self.batch));
         let mut at = 0;
         walk(&self.batch, [&steps[0], &steps[1]], |[of_left, of_right]| {
@@ -121,6 +130,8 @@ pub(super) fn multiply(left: &DeviceTensor, right: &DeviceTensor) -> Result<Devi
     let rows = factors.rows.unwrap_or(1);
     let inner = factors.inner;
     let columns = factors.columns.unwrap_or(1);
+
+    // Reshapes a factor into a batch of matrices that burn can multiply.
     let matrices = |tensor: &DeviceTensor, matrix: [usize; 2]| {
         let own = outer(tensor.shape());
         let batch = &factors.batch;
@@ -134,6 +145,7 @@ pub(super) fn multiply(left: &DeviceTensor, right: &DeviceTensor) -> Result<Devi
             .reshape(&[all.len(), matrix[0], matrix[1]])?
             .select(0, &walked(&all, batch, &strides(own, batch)))
     };
+
     // Both factors of each product are packed, which takes most of the time if one of them is narrow.
     let (left, right) = if outer(right.shape()).is_empty() {
         left.charge_on_cpu(left.len().saturating_add(right.len()))?;
@@ -153,6 +165,7 @@ pub(super) fn matmul(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     if spec.is_native() && spec.dtype(0)? == DType::F32 {
         return Ok(Kernel::host(move |args| by_panels(args, limit)));
     }
+
     on_burn::always(spec, move |operands| {
         let factors = Factors::new(&operands.args.shape(0)?, &operands.args.shape(1)?)?;
         let shape = factors.product();
@@ -173,6 +186,7 @@ fn by_panels(args: &Args<'_, '_>, limit: usize) -> Result<Tensor, Reason> {
     let shape = factors.product();
     let count = elements(&shape, limit)?;
     budget::products(count, factors.inner)?;
+
     let mut out = vec![0.0; count];
     if count > 0 && factors.inner > 0 {
         let mut panels = Panels::zeros(factors.right())?;
@@ -189,6 +203,7 @@ fn by_panels(args: &Args<'_, '_>, limit: usize) -> Result<Tensor, Reason> {
 struct Gemm {
     alpha: f64,
     beta: f64,
+    /// The attributes `transA` and `transB`.
     transposes: [bool; 2],
     /// A constant `B` is transposed once, if there is memory to keep it.
     transposed_b: Option<OnceLock<DeviceTensor>>,
@@ -219,11 +234,13 @@ impl Gemm {
         if args.has(2) && broadcast(&shape, &args.shape(2)?)?[..] != shape {
             return Err(format!("cannot broadcast `C` of shape {:?} to {shape:?}", args.shape(2)?).into());
         }
+
         let product = match (count, inner) {
             (0, _) => return Ok(Tensor::new(shape, zeros(0, dtype)).into()),
             (_, 0) => operands.upload(Tensor::new(shape, zeros(count, dtype)))?,
             _ => multiply(&self.factor(operands, 0)?, &self.factor(operands, 1)?)?,
         };
+
         let scaled = |x: DeviceTensor, by| if by == 1.0 { Ok(x) } else { x.unary(Unary::MulScalar(by)) };
         let product = scaled(product, self.alpha)?;
         if !operands.args.has(2) || self.beta == 0.0 {
@@ -232,11 +249,12 @@ impl Gemm {
         Ok(product.binary(Binary::Add, &scaled(operands.get(2)?, self.beta)?)?.into())
     }
 
-    /// `[rows, inner, columns]`.
+    /// Returns `[rows, inner, columns]` of the product, for the shapes of `A` and `B` before transposition.
     fn sizes(&self, a: &[usize], b: &[usize]) -> Result<[usize; 3], Reason> {
         if a.len() != 2 || b.len() != 2 {
             return Err(format!("expected `A` and `B` of rank 2, got shapes {a:?} and {b:?}"));
         }
+
         let [of_a, of_b] = self.transposes.map(usize::from);
         if a[1 - of_a] != b[of_b] {
             return Err(format!("the inner dimensions of `A` {a:?} and `B` {b:?} differ"));
@@ -246,12 +264,16 @@ impl Gemm {
 
     /// `A` or `B`, transposed if the node says so.
     fn factor(&self, operands: &mut Operands<'_, '_, '_>, index: usize) -> Result<DeviceTensor, Fault> {
-        let cache = self.transposed_b.as_ref().filter(|_| index == 1);
+        let cache = if index == 1 { self.transposed_b.as_ref() } else { None };
         if let Some(cached) = cache.and_then(OnceLock::get) {
             return Ok(cached.clone());
         }
+
         let factor = operands.get(index)?.permute(if self.transposes[index] { &[1, 0] } else { &[0, 1] })?;
-        Ok(cache.map_or(&factor, |cache| cache.get_or_init(|| factor.clone())).clone())
+        match cache {
+            Some(cache) => Ok(cache.get_or_init(|| factor.clone()).clone()),
+            None => Ok(factor),
+        }
     }
 }
 
@@ -286,6 +308,7 @@ pub(super) fn dense(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         return Err(Refusal::invalid(format!("expected weights of rank 2, got shape {:?}", weights.shape)));
     };
     let layer = Dense { inner, columns, wide: spec.flag("wide", false)?, limit: spec.limits().elements };
+
     if let Some(panels) = dense_panels(spec) {
         return Ok(Kernel::host(move |args| {
             let (shape, count) = layer.output(args.view(0)?.shape())?;
@@ -295,22 +318,27 @@ pub(super) fn dense(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
             Ok(Tensor::f32(shape, out))
         }));
     }
+
     if let Some(panels) = double_panels(spec, columns) {
         let activation = Loops::named(name);
         return Ok(Kernel::host(move |args| {
             let (shape, count) = layer.output(args.view(0)?.shape())?;
             let mut out = vec![0.0; count];
             panels.multiply(args.elements(0)?, &mut out);
-            activation.iter().for_each(|function| in_place(&function.f64, &mut out));
+            if let Some(function) = &activation {
+                in_place(&function.f64, &mut out);
+            }
             Ok(Tensor::new(shape, Data::F64(out)))
         }));
     }
+
     // The budget has no memory for packed weights, so fall back on burn.
     on_burn::always(spec, move |operands| {
         let (shape, count) = layer.output(&operands.args.shape(0)?)?;
         if count == 0 {
             return Ok(Tensor { shape, data: zeros(0, operands.args.dtype(0)?) }.into());
         }
+
         let mut sums = multiply(&operands.get(0)?, &operands.get(1)?)?.reshape(&shape)?;
         if let Some(bias) = operands.optional(2)? {
             sums = sums.binary(Binary::Add, &bias.reshape(&[columns])?)?;
@@ -319,6 +347,7 @@ pub(super) fn dense(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     })
 }
 
+/// The sizes of a Dense layer, from which its output shape follows.
 #[derive(Clone, Copy)]
 struct Dense {
     inner: usize,
@@ -345,6 +374,7 @@ impl Dense {
         if self.wide && shape.len() == 1 {
             shape.insert(0, 1);
         }
+
         let count = elements(&shape, self.limit)?;
         budget::products(count, inner)?;
         Ok((shape, count))

@@ -1,4 +1,7 @@
 //! Link (internal): turns the raw scores (margins) of a tree ensemble into predictions.
+//!
+//! The input has one row of margins per prediction, with a column for each class. The `f32` and `f64`
+//! versions are separate, because each repeats the arithmetic of the library that trained the model.
 
 use super::{
     super::{Data, Tensor, plan::Kernel},
@@ -37,6 +40,7 @@ pub(super) fn link(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
             Data::F64(values) => Data::F64(apply_f64(link, values, columns)),
             other => return Err(format!("expected a floating-point input, got {}", other.dtype())),
         };
+
         if link == Link::Argmax {
             shape.truncate(1);
         }
@@ -85,6 +89,7 @@ fn logistic(margin: f32) -> f32 {
 /// Softmax of one row, in the order of operations of XGBoost and LightGBM. Both sum in `f64`.
 fn softmax<T: Float>(margins: &mut [T]) {
     let max = margins.iter().copied().fold(T::neg_infinity(), T::max);
+
     let mut sum = 0.0_f64;
     for margin in margins.iter_mut() {
         *margin = (*margin - max).exp();

@@ -1,4 +1,8 @@
 //! NegativeLogLikelihoodLoss and SoftmaxCrossEntropyLoss.
+//!
+//! The inputs are scores `[N, C, ...]`, class labels `[N, ...]`, and optionally a weight for each of the `C`
+//! classes. The loss of a label is the negated log-probability of its class, times the class's weight.
+//! SoftmaxCrossEntropyLoss first applies log-softmax to the scores, and outputs the result too.
 
 use smallvec::{SmallVec, smallvec};
 
@@ -22,6 +26,7 @@ pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
             "expected floating-point scores and weights of one type, got {dtype} scores"
         )));
     }
+
     match expected {
         DType::I32 | DType::I64 => Ok(vec![dtype; 2]),
         other => Err(Refusal::invalid(format!("expected class labels of type i32 or i64, got {other}"))),
@@ -58,12 +63,14 @@ pub(super) fn loss(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         ignored: if spec.has_attribute("ignore_index") { Some(spec.int("ignore_index", 0)?) } else { None },
         is_raw: spec.op().name == "SoftmaxCrossEntropyLoss",
     };
+
     Ok(Kernel::host_many(move |args| {
         let mut scores = args.take(0)?;
         budget::computed(scores.data.len())?;
         if loss.is_raw {
             scores = logarithms(scores)?;
         }
+
         each_float!(scores.dtype(), F => {
             let output = loss.of::<F>(args, scores.view())?;
             Ok::<SmallVec<[Tensor; 2]>, Reason>(smallvec![output, scores])
@@ -84,6 +91,7 @@ fn logarithms(mut scores: Tensor) -> Result<Tensor, Reason> {
 }
 
 impl Loss {
+    /// Computes the loss from log-probabilities.
     fn of<T: Float>(&self, args: &Args<'_, '_>, scores: TensorView<'_>) -> Result<Tensor, Reason> {
         let shape = scores.shape();
         let (&[batch, classes, ref sizes @ ..], Some(scores)) = (shape, T::of(scores)) else {
@@ -98,26 +106,31 @@ impl Loss {
                 expected.shape()
             ));
         }
+
         let size: usize = sizes.iter().product();
         let mut losses = Vec::with_capacity(batch * size);
-        let mut total = 0.0;
+        let mut total_weight = 0.0;
         for (index, class) in ints(expected)?.into_iter().enumerate() {
             if self.ignored == Some(class) {
                 losses.push(T::zero());
                 continue;
             }
+
             let valid = usize::try_from(class).ok().filter(|&class| class < classes);
             let class =
                 valid.ok_or_else(|| format!("label {class} is out of range for {classes} classes"))?;
             let weight = weights.map_or(T::one(), |weights| weights[class]);
-            total += weight.into();
+            total_weight += weight.into();
             losses.push(-scores[(index / size * classes + class) * size + index % size] * weight);
         }
+
         let sum: f64 = losses.iter().map(|&loss| loss.into()).sum();
         Ok(match self.reduction {
             Reduction::None => Tensor { shape: outer, data: T::data(losses) },
             Reduction::Sum => Tensor { shape: Vec::new(), data: T::data(vec![T::nearest(sum)]) },
-            Reduction::Mean => Tensor { shape: Vec::new(), data: T::data(vec![T::nearest(sum / total)]) },
+            Reduction::Mean => {
+                Tensor { shape: Vec::new(), data: T::data(vec![T::nearest(sum / total_weight)]) }
+            }
         })
     }
 }

@@ -1,4 +1,5 @@
-//! Trilu, EyeLike and Det.
+//! Three ONNX operators on matrices. Trilu keeps the upper or lower triangle and zeroes the rest, EyeLike
+//! makes a matrix with ones on one diagonal, and Det computes determinants.
 
 use super::{
     super::{
@@ -19,15 +20,20 @@ fn offset(row: usize, column: usize) -> i64 {
 pub(super) fn triangle(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let upper = spec.flag("upper", true)?;
     Ok(Kernel::host(move |args| {
-        let diagonal = match args.has(1).then(|| args.view(1).and_then(ints)).transpose()?.as_deref() {
-            None => 0,
-            Some([diagonal]) => *diagonal,
-            Some(_) => return Err("expected a scalar `k`".to_owned()),
+        let diagonal = if args.has(1) {
+            let [diagonal] = ints(args.view(1)?)?[..] else {
+                return Err("expected a scalar `k`".to_owned());
+            };
+            diagonal
+        } else {
+            0
         };
+
         let mut tensor = args.take(0)?;
         let [.., rows, columns] = tensor.shape[..] else {
             return Err(format!("expected an input of rank 2 or more, got shape {:?}", tensor.shape));
         };
+
         let cleared = |index: usize| {
             let offset = offset(index / columns % rows, index % columns);
             if upper { offset < diagonal } else { offset > diagonal }
@@ -61,11 +67,13 @@ pub(super) fn eye(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         None => eye_types(spec)?[0],
     };
     let diagonal = spec.int("k", 0)?;
+
     Ok(Kernel::anywhere(move |args| {
         let shape = args.shape(0)?;
         let &[rows, columns] = &shape[..] else {
             return Err(format!("expected an input of rank 2, got shape {shape:?}"));
         };
+
         let one = convert(Tensor::f32([1], vec![1.0]), dtype)?;
         let data = each_data!(&one.data, one => Element::data(marked(&one[0], rows, columns, diagonal)));
         Ok(Tensor { shape: shape.to_vec(), data }.into())
@@ -98,6 +106,7 @@ pub(super) fn det(_: &Spec<'_>) -> Result<Kernel, Refusal> {
             [outer @ .., rows, columns] if rows == columns => (outer, *rows),
             shape => return Err(format!("expected `X` of shape [..., M, M], got {shape:?}")),
         };
+
         budget::products(view.len(), size)?;
         let mut data = to_f64(view)?;
         let count: usize = outer.iter().product();
@@ -115,14 +124,18 @@ fn determinant(matrix: &mut [f64], size: usize) -> f64 {
         let magnitude = |row: usize| matrix[row * size + column].abs();
         let pivot = (column..size).max_by(|&a, &b| magnitude(a).total_cmp(&magnitude(b))).unwrap_or(column);
         if pivot != column {
-            (0..size).for_each(|at| matrix.swap(pivot * size + at, column * size + at));
+            for index in 0..size {
+                matrix.swap(pivot * size + index, column * size + index);
+            }
             product = -product;
         }
+
         let head = matrix[column * size + column];
         product *= head;
         if head == 0.0 {
             break;
         }
+
         for row in column + 1..size {
             let factor = matrix[row * size + column] / head;
             for at in column..size {

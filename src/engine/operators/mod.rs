@@ -1,5 +1,10 @@
 //! The ONNX operators. Each has a function that infers its output types at load time, and one that builds its
 //! kernel. `table` maps operator names to these functions.
+//!
+//! Both functions read the node through a [`Spec`] (its attributes, input types and constant inputs), and
+//! return a [`Refusal`] if the node is invalid or unsupported. The [`Kernel`] is the closure that computes
+//! the node in each run; it fails with a [`Reason`], a message. The rest of the engine enters through
+//! [`types`] and [`compile`], which also handle `f16` for all operators.
 
 mod activation;
 mod align;
@@ -143,7 +148,8 @@ pub(super) fn example(spec: &Spec<'_>) -> Option<crate::Data> {
     }
 }
 
-/// The columnar form of a node's operator, if it has one.
+/// The form that a node's operator takes in a columnar program, the compiled form of a model that treats each
+/// row separately. `None` if it has no such form.
 pub(super) fn columnar_form(spec: &Spec<'_>) -> Option<Form> {
     table::find(spec).ok()?.columnar
 }

@@ -1,4 +1,7 @@
-//! NonMaxSuppression: keeps the highest-scoring box among boxes that overlap.
+//! The ONNX operator NonMaxSuppression, with which an object detector drops duplicate detections.
+//!
+//! For each batch entry and class, it keeps the highest-scoring box among boxes that overlap. The output has
+//! a row `[batch entry, class, box index]` for each box that is kept.
 
 use std::cmp::Ordering;
 
@@ -35,7 +38,8 @@ pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         };
         let (&[batch, count, 4], &[entries, classes, candidates]) = (boxes, classes) else {
             return Err(format!(
-                "expected `boxes` [batch, n, 4] and `scores` [batch, classes, n], got {boxes:?} and {classes:?}"
+                "expected `boxes` [batch, n, 4] and `scores` [batch, classes, n], \
+                 got {boxes:?} and {classes:?}"
             ));
         };
         if batch != entries || count != candidates {
@@ -43,15 +47,18 @@ pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
                 "expected `scores` for {batch} batches of {count} boxes, got {entries} of {candidates}"
             ));
         }
+
         let max_boxes = if args.has(2) { one(args.i64(2)?)?.max(0) } else { 0 };
         let rules = Rules {
             max_boxes: usize::try_from(max_boxes).unwrap_or(usize::MAX),
             overlap: number(args, 3)?.unwrap_or(0.0),
             score_threshold: number(args, 4)?,
         };
+
         budget::sort(scores.len(), count)?;
         let boxes: Vec<BoundingBox> =
             data.as_chunks().0.iter().map(|corners| BoundingBox::new(*corners, centred)).collect();
+
         let mut chosen = Vec::new();
         for entry in 0..batch {
             let boxes = &boxes[entry * count..(entry + 1) * count];
@@ -75,11 +82,14 @@ fn one<T: Copy>(data: &[T]) -> Result<T, Reason> {
     }
 }
 
+/// Reads an optional input that holds one `f32`.
 fn number(args: &Args<'_, '_>, input: usize) -> Result<Option<f32>, Reason> {
-    match args.has(input).then(|| args.view(input)).transpose()? {
-        None => Ok(None),
-        Some(TensorView::F32 { data, .. }) => one(data).map(Some),
-        Some(other) => Err(format!("expected a threshold of type f32, got {}", other.dtype())),
+    if !args.has(input) {
+        return Ok(None);
+    }
+    match args.view(input)? {
+        TensorView::F32 { data, .. } => one(data).map(Some),
+        other => Err(format!("expected a threshold of type f32, got {}", other.dtype())),
     }
 }
 
@@ -94,9 +104,9 @@ impl BoundingBox {
     /// Builds a box from two opposite corners or, if `centred` is set, from its centre, width and height.
     fn new([a, b, c, d]: [f32; 4], centred: bool) -> BoundingBox {
         if centred {
-            let width = c / 2.0;
-            let height = d / 2.0;
-            BoundingBox { low: [a - width, b - height], high: [a + width, b + height] }
+            let half_width = c / 2.0;
+            let half_height = d / 2.0;
+            BoundingBox { low: [a - half_width, b - half_height], high: [a + half_width, b + half_height] }
         } else {
             BoundingBox { low: [a.min(c), b.min(d)], high: [a.max(c), b.max(d)] }
         }
@@ -115,6 +125,7 @@ impl BoundingBox {
         if common.high[0] <= common.low[0] || common.high[1] <= common.low[1] {
             return 0.0;
         }
+
         let both = self.area() + other.area() - common.area();
         if self.area() <= 0.0 || other.area() <= 0.0 || both <= 0.0 {
             return 0.0;
@@ -141,6 +152,7 @@ impl Rules {
         };
         let mut order: Vec<usize> = (0..boxes.len()).filter(good).collect();
         order.sort_by(|&a, &b| scores[b].partial_cmp(&scores[a]).unwrap_or(Ordering::Equal));
+
         let mut chosen: Vec<usize> = Vec::new();
         for index in order {
             if chosen.len() >= self.max_boxes {

@@ -1,4 +1,7 @@
-//! NonZero: the indices of the non-zero elements.
+//! The ONNX operator NonZero: the indices of the non-zero elements.
+//!
+//! The output has one row per axis and one column per non-zero element. For `[[0, 7], [8, 0]]` it is
+//! `[[0, 1], [1, 0]]`.
 
 use super::{
     super::{DType, Tensor, plan::Kernel, tensor::each_number},
@@ -22,12 +25,15 @@ pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
             TensorView::Bool { data, .. } => non_zero_offsets(data),
             other => return Err(format!("expected a numeric or bool input, got {}", other.dtype())),
         });
+
         let shape = [view.shape().len(), found.len()];
         elements(&shape, limit)?;
+
         let mut indices = Vec::with_capacity(shape[0] * shape[1]);
-        for at in 0..view.shape().len() {
-            let (_, along, after) = around(view.shape(), at);
-            indices.extend(found.iter().map(|offset| (offset / after % along) as i64));
+        // Row `axis` holds the coordinate of each flat offset along that axis.
+        for axis in 0..view.shape().len() {
+            let (_, size, stride) = around(view.shape(), axis);
+            indices.extend(found.iter().map(|offset| (offset / stride % size) as i64));
         }
         Ok(Tensor::i64(shape, indices))
     }))

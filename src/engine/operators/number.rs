@@ -1,4 +1,7 @@
 //! Arithmetic as ONNX defines it for each numeric type: integers wrap, and integer division truncates.
+//!
+//! Kernels are generic over [`Number`] instead of using Rust's operators, which can panic on the integers
+//! that a model computes, as in `i64::MIN / -1`.
 
 use super::super::plan::Reason;
 
@@ -19,6 +22,7 @@ pub(super) trait Number: Copy + PartialOrd + Send + Sync + 'static {
     fn modulo(self, other: Self) -> Result<Self, Reason>;
     fn is_nan(self) -> bool;
     fn to_f64(self) -> f64;
+    /// Converts as `as` does: to an integer by truncating and saturating.
     fn of_f64(value: f64) -> Self;
 
     /// The larger; NaN if either is.
@@ -81,6 +85,7 @@ macro_rules! float {
 macro_rules! integer {
     ($($type:ty),*) => {$(
         impl Number for $type {
+            // Only `i64` is both 64 bits wide and signed.
             const IS_COMMON: bool = <$type>::BITS == 64 && <$type>::MIN != 0;
 
             fn add(self, other: Self) -> Self {
@@ -98,6 +103,7 @@ macro_rules! integer {
             fn pow(self, exponent: Self) -> Self {
                 match u32::try_from(exponent) {
                     Ok(exponent) => self.wrapping_pow(exponent),
+                    // The exponent is negative, or too large for `wrapping_pow`.
                     Err(_) => (self as f64).powf(exponent as f64) as $type,
                 }
             }

@@ -1,4 +1,7 @@
-//! OneHot: expands each index into a one-hot vector along a new axis.
+//! The ONNX operator OneHot: expands each index into a one-hot vector along a new axis of size `depth`.
+//!
+//! The input `values` is `[off, on]`. With a depth of 3, the index 1 becomes `[off, on, off]`, and an index
+//! that is out of range becomes `[off, off, off]`.
 
 use super::{
     super::{
@@ -27,6 +30,7 @@ pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let limits = *spec.limits();
     // Negative indices count from the end only since opset 11.
     let wraps = spec.version() >= 11;
+
     Ok(Kernel::host(move |args| {
         let chosen = args.view(0)?;
         let values = args.view(2)?;
@@ -35,16 +39,20 @@ pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         };
         let size =
             usize::try_from(depth).map_err(|_| format!("expected a non-negative `depth`, got {depth}"))?;
+
         let mut shape = chosen.shape().to_vec();
         let at = axis(at, shape.len() + 1)?;
         shape.insert(at, size);
         let count = bounded(&shape, &limits)?;
+
+        // Compute the flat output offset of each `on`. `after` is the stride of the new axis.
         let (_, _, after) = around(&shape, at);
         let wrap = |index: i64| if wraps && index < 0 { index.saturating_add(depth) } else { index };
         let offsets = truncated(chosen)?.into_iter().enumerate().filter_map(|(number, index)| {
             let index = usize::try_from(wrap(index)).ok().filter(|&index| index < size)?;
             Some((number / after * size + index) * after + number % after)
         });
+
         let data = each_width!(values, values => {
             let [off, on] = values else { return Err("expected two elements in `values`".to_owned()) };
             Element::data(marked(off, on, count, offsets))
@@ -56,7 +64,9 @@ pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
 /// Returns `count` elements: `on` at the given offsets, `off` elsewhere.
 fn marked<T: Clone>(off: &T, on: &T, count: usize, offsets: impl Iterator<Item = usize>) -> Vec<T> {
     let mut data = vec![off.clone(); count];
-    offsets.for_each(|offset| data[offset] = on.clone());
+    for offset in offsets {
+        data[offset] = on.clone();
+    }
     data
 }
 

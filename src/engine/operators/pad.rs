@@ -1,4 +1,7 @@
-//! Pad and CenterCropPad.
+//! The ONNX operators Pad and CenterCropPad, which add or remove elements at both ends of each axis.
+//!
+//! Both work out the [`Edges`] of each axis and then copy the tensor one changed axis at a time. The [`Mode`]
+//! says which input element, if any, supplies each position of the output.
 
 use super::{
     super::{
@@ -65,12 +68,14 @@ pub(super) fn padded_shape(
         shape.push(new.ok_or_else(|| {
             format!("`pads` {before} and {after} are out of range for an axis of size {size}")
         })?);
+
         if mode != Mode::Constant && (before < 0 || after < 0 || size == 0 && before + after > 0) {
             return Err(format!(
                 "`pads` {before} and {after} on an axis of size {size} require `mode` constant"
             ));
         }
     }
+
     bounded(&shape, limits)?;
     Ok(shape)
 }
@@ -85,6 +90,7 @@ fn padded(
 ) -> Result<Tensor, Reason> {
     let old = view.shape();
     let shape = padded_shape(old, edges, mode, limits)?;
+
     let changed = (0..old.len()).filter(|&at| edges[at] != (0, 0));
     let source = |at: usize, index: usize| mode.source((index as i64).saturating_sub(edges[at].0), old[at]);
     let data = each_width!(view, data => {
@@ -136,6 +142,8 @@ pub(super) fn pad(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
             padded(view, &edges, mode, fill, &limits)
         }));
     }
+
+    // Before opset 11, the pads and the value are attributes.
     let pads = spec.ints(if spec.version() < 2 { "paddings" } else { "pads" })?;
     let pads = pads.ok_or_else(|| Refusal::invalid("attribute `pads` is missing"))?.to_vec();
     let value = of_f64(vec![spec.float("value", 0.0)?.into()], spec.dtype(0)?).map_err(Refusal::invalid)?;
@@ -157,6 +165,7 @@ pub(super) fn edges(rank: usize, pads: &[i64], axes: Option<&[i64]>) -> Result<V
             pads.len()
         ));
     }
+
     let (before, after) = pads.split_at(axes.len());
     let mut edges = vec![(0, 0); rank];
     for ((&at, &before), &after) in axes.iter().zip(before).zip(after) {
@@ -165,6 +174,8 @@ pub(super) fn edges(rank: usize, pads: &[i64], axes: Option<&[i64]>) -> Result<V
     Ok(edges)
 }
 
+/// CenterCropPad: crops or zero-pads both ends of the given axes to reach `shape`. The end takes the odd
+/// element.
 pub(super) fn center(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let listed = spec.ints("axes")?.map(<[i64]>::to_vec);
     let limits = *spec.limits();
@@ -180,11 +191,14 @@ pub(super) fn center(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
                 sizes.len()
             ));
         }
+
         let mut edges = vec![(0, 0); rank];
         for (at, size) in axes.into_iter().zip(sizes) {
             let at = axis(at, rank)?;
-            let added = size.checked_sub(view.shape()[at] as i64).filter(|_| size >= 0);
-            let added = added.ok_or_else(|| format!("expected non-negative sizes in `shape`, got {size}"))?;
+            let added = match size.checked_sub(view.shape()[at] as i64) {
+                Some(added) if size >= 0 => added,
+                _ => return Err(format!("expected non-negative sizes in `shape`, got {size}")),
+            };
             edges[at] = (added / 2, added - added / 2);
         }
         padded(view, &edges, Mode::Constant, None, &limits)

@@ -1,4 +1,8 @@
-//! Indexing routines for any element type, shared by Gather, Slice, Pad, Transpose and others.
+//! Indexing routines for any element type, shared by the ONNX operators Gather, Slice, Pad, Transpose and
+//! others.
+//!
+//! Tensors are flat slices in row-major order. To work along one axis, a routine views a tensor of any rank
+//! as `[before, along, after]`: `before` blocks, each with `along` runs of `after` contiguous elements.
 
 use std::borrow::Cow;
 
@@ -19,6 +23,7 @@ pub(super) fn resolve_index(index: i64, size: usize) -> Result<usize, Reason> {
     usize::try_from(at).ok().filter(|&at| at < size).ok_or_else(|| outside(index, size))
 }
 
+/// Resolves each element of a tensor of indices, as [`resolve_index`] does.
 pub(super) fn indices(view: TensorView<'_>, size: usize) -> Result<Vec<usize>, Reason> {
     /// Checks all indices at the end, so that the loop has no exit.
     fn checked<T: Copy + Into<i64>>(data: &[T], size: usize) -> Result<Vec<usize>, Reason> {
@@ -29,6 +34,7 @@ pub(super) fn indices(view: TensorView<'_>, size: usize) -> Result<Vec<usize>, R
             None => Ok(resolved),
         }
     }
+
     match view {
         TensorView::I64 { data, .. } => checked(data, size),
         TensorView::I32 { data, .. } => checked(data, size),
@@ -47,15 +53,20 @@ pub(super) fn pick<T: Clone + Default>(
     (before, along, after): (usize, usize, usize),
     at: &[usize],
 ) -> Vec<T> {
+    // A long run of consecutive indices, as in a Slice, is copied in one piece.
     let is_range = at.len() > 8 && at.is_sorted_by(|a, b| a + 1 == *b);
     if after == 1 && !is_range {
         return pick_columns(data, before, along, at);
     }
+
     let mut out = Vec::with_capacity(before * at.len() * after);
     for block in data.chunks_exact((along * after).max(1)) {
-        match is_range {
-            true => out.extend_from_slice(&block[at[0] * after..][..at.len() * after]),
-            false => at.iter().for_each(|index| out.extend_from_slice(&block[index * after..][..after])),
+        if is_range {
+            out.extend_from_slice(&block[at[0] * after..][..at.len() * after]);
+        } else {
+            for index in at {
+                out.extend_from_slice(&block[index * after..][..after]);
+            }
         }
     }
     out
@@ -74,10 +85,15 @@ fn pick_columns<T: Clone + Default>(data: &[T], rows: usize, columns: usize, at:
             }
         }
     }
+
     let mut out = vec![T::default(); rows * at.len()];
     let mut rest = &mut out[..];
-    (0..rows / 4).for_each(|four| of_rows::<T, 4>(&data[four * 4 * columns..], columns, at, &mut rest));
-    (rows / 4 * 4..rows).for_each(|row| of_rows::<T, 1>(&data[row * columns..], columns, at, &mut rest));
+    for group in 0..rows / 4 {
+        of_rows::<T, 4>(&data[group * 4 * columns..], columns, at, &mut rest);
+    }
+    for row in rows / 4 * 4..rows {
+        of_rows::<T, 1>(&data[row * columns..], columns, at, &mut rest);
+    }
     out
 }
 
@@ -94,7 +110,8 @@ fn pick_or<T: Clone>(
     for position in 0..count {
         let Some(from) = source(position) else { continue };
         for block in 0..before {
-            let (to, from) = ((block * count + position) * after, (block * along + from) * after);
+            let to = (block * count + position) * after;
+            let from = (block * along + from) * after;
             out[to..to + after].clone_from_slice(&data[from..from + after]);
         }
     }
@@ -164,16 +181,23 @@ pub(super) fn element_offsets(
     let fits = |(axis, (&new, &old)): (usize, (&usize, &usize))| axis == at || new <= old;
     if new.len() != old.len() || !new.iter().zip(old).enumerate().all(fits) {
         return Err(format!(
-            "expected `indices` with the rank of `data` {old:?} and no larger except on axis {at}, got {new:?}"
+            "expected `indices` with the rank of `data` {old:?} and no larger except on axis {at}, \
+             got {new:?}"
         ));
     }
+
     let indices = indices(chosen, old[at])?;
+
+    // An element keeps its own coordinates on every axis but `at`. Walk with a stride of zero on that axis,
+    // and then add the selected index.
     let mut steps = row_major(old);
     let along = std::mem::take(&mut steps[at]);
     let mut offsets = Vec::with_capacity(indices.len());
     let runs = Runs::new(new, [&steps]);
     runs.each(&mut |[start]| offsets.extend((0..runs.len).map(|index| start + index * runs.steps[0])));
-    offsets.iter_mut().zip(indices).for_each(|(offset, index)| *offset += index * along);
+    for (offset, index) in offsets.iter_mut().zip(indices) {
+        *offset += index * along;
+    }
     Ok(offsets)
 }
 

@@ -1,4 +1,6 @@
-//! PRelu: `slope * x` for negative `x`, otherwise `x`.
+//! The ONNX operator PRelu: `slope * x` for negative `x`, otherwise `x`.
+//!
+//! `slope` is a tensor that is broadcast to the shape of the input.
 
 use super::{
     super::{
@@ -33,6 +35,7 @@ pub(super) fn kernel(_: &Spec<'_>) -> Result<Kernel, Refusal> {
         if broadcast(shape, slope.shape())?[..] != *shape {
             return Err(format!("cannot broadcast `slope` of shape {:?} to {shape:?}", slope.shape()));
         }
+
         let data = each_number!(view, data => {
             let slopes = slope.like(data).ok_or("expected `slope` to have the type of `X`")?;
             Element::data(zip((shape, data), (slope.shape(), slopes), shape, prelu))

@@ -1,4 +1,8 @@
-//! The Reduce operators (ReduceSum, ReduceMean, ReduceMax and so on), ArgMax, ArgMin and TopK.
+//! The ONNX Reduce operators (ReduceSum, ReduceMean, ReduceMax and so on), ArgMax, ArgMin and TopK.
+//!
+//! For each family, a `*_types` function infers the output types at load time, and [`fold`], [`extreme`] or
+//! [`top`] builds the kernel. A reduction *folds* some axes and keeps the others. If the folded axes are not
+//! the last ones, the input is transposed first, so that each output is computed from one contiguous slice.
 
 use std::borrow::Cow;
 
@@ -18,6 +22,7 @@ use super::{
     pick::walked,
 };
 
+/// The operation of a Reduce operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fold {
     Sum,
@@ -85,6 +90,7 @@ impl Axes {
             },
             None => &[],
         };
+
         let mut folded = vec![given.is_empty() && !self.none_is_noop; rank];
         for &at in given {
             folded[axis(at, rank)?] = true;
@@ -106,6 +112,7 @@ pub(super) fn fold(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         "ReduceLogSum" => Fold::LogSum,
         _ => Fold::LogSumExp,
     };
+
     let axes = Axes::new(spec)?;
     Ok(Kernel::host(move |args| {
         let view = args.view(0)?;
@@ -128,9 +135,11 @@ pub(super) fn left(shape: &[usize], folded: &[bool], keep: bool) -> Vec<usize> {
 fn reduce(tensor: TensorView<'_>, op: Fold, folded: &[bool], keep: bool) -> Result<Tensor, Reason> {
     let shape = left(tensor.shape(), folded, keep);
     let layout = Layout::new(tensor.shape(), folded);
+
     let copied = if layout.is_contiguous() { 0 } else { tensor.len() };
     let elements = copied.saturating_add(shape.iter().product());
     budget::check_memory(elements.saturating_mul(tensor.dtype().size()))?;
+
     let data = match tensor {
         TensorView::F32 { data, .. } => Data::F32(layout.floats(data, op)),
         TensorView::F64 { data, .. } => Data::F64(layout.floats(data, op)),
@@ -170,6 +179,7 @@ impl Layout {
             folded: Dims::new(),
             folded_steps: Dims::new(),
         };
+
         let mut step: usize = shape.iter().product();
         for (&size, &fold) in shape.iter().zip(folded) {
             step = step.checked_div(size).unwrap_or(0);
@@ -241,7 +251,7 @@ impl Layout {
 
 /// Reduces a group of integers with any `op` but `Max` and `Min`. For `Mean`, the group must not be empty.
 fn accumulate<T: Number + Wrapping>(group: &[T], op: Fold) -> i64 {
-    let mut state = i64::from(op == Fold::Prod);
+    let mut state: i64 = if op == Fold::Prod { 1 } else { 0 };
     let mut exponents = 0.0_f64;
     for number in group {
         let value = number.bits();
@@ -255,6 +265,7 @@ fn accumulate<T: Number + Wrapping>(group: &[T], op: Fold) -> i64 {
             Fold::Max | Fold::Min => {}
         }
     }
+
     match op {
         Fold::Mean => state / group.len() as i64,
         Fold::L2 => (state as f64).sqrt() as i64,
@@ -290,6 +301,7 @@ macro_rules! wrapping {
 
 wrapping!(i64, i32, i16, i8, u64, u32, u16, u8);
 
+/// ArgMax and ArgMin.
 pub(super) fn extreme(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let at = spec.int("axis", 0)?;
     let keep = spec.flag("keepdims", true)?;
@@ -302,10 +314,12 @@ pub(super) fn extreme(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         if shape[at] == 0 {
             return Err(format!("expected a non-empty axis {at}, got shape {shape:?}"));
         }
+
         budget::work(view.len())?;
         let data = each_number!(view, data => indices(data, shape, at, max, last), other => {
             return Err(format!("expected a numeric input, got {}", other.dtype()));
         });
+
         let mut folded = vec![false; shape.len()];
         folded[at] = true;
         Ok(Tensor::i64(left(shape, &folded, keep), data))
@@ -322,9 +336,10 @@ fn indices<T: Number>(data: &[T], shape: &[usize], at: usize, max: bool, last: b
         for offset in base..base + after {
             let mut best = 0;
             for index in 1..along {
-                let (value, held) = (data[offset + index * after], data[offset + best * after]);
-                let better = if max { value > held } else { value < held };
-                if better || (last && value == held) {
+                let value = data[offset + index * after];
+                let best_value = data[offset + best * after];
+                let better = if max { value > best_value } else { value < best_value };
+                if better || (last && value == best_value) {
                     best = index;
                 }
             }
@@ -334,6 +349,7 @@ fn indices<T: Number>(data: &[T], shape: &[usize], at: usize, max: bool, last: b
     out
 }
 
+/// TopK. `K` is an attribute in early opsets, and input 1 in later ones.
 pub(super) fn top(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let at = spec.int("axis", -1)?;
     let largest = spec.flag("largest", true)?;
@@ -341,6 +357,7 @@ pub(super) fn top(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     Ok(Kernel::host_many(move |args| {
         let view = args.view(0)?;
         let at = axis(at, view.shape().len())?;
+
         let k = match fixed {
             Some(k) => k,
             None => *args.i64(1)?.first().ok_or("expected one element in `K`, got none")?,
@@ -348,6 +365,7 @@ pub(super) fn top(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let size = view.shape()[at];
         let valid = usize::try_from(k).ok().filter(|&k| k <= size);
         let k = valid.ok_or_else(|| format!("expected `K` from 0 to {size}, got {k}"))?;
+
         budget::sort(view.len(), size)?;
         let mut shape = view.shape().to_vec();
         let (values, indices) = each_number!(view, data => {
@@ -365,6 +383,7 @@ fn best<T: Number>(data: &[T], shape: &[usize], at: usize, k: usize, largest: bo
     let after = shape[at + 1..].iter().product::<usize>();
     let before: usize = shape[..at].iter().product();
     let Some(&first) = data.first() else { return (Vec::new(), Vec::new()) };
+
     let mut values = vec![first; before * k * after];
     let mut indices = vec![0; before * k * after];
     let mut order: Vec<usize> = Vec::new();
@@ -393,6 +412,7 @@ fn first_in_order(order: &mut Vec<usize>, count: usize, k: usize, precedes: impl
         *order = sorted_indices(count, &|a, b| precedes(b, a).cmp(&precedes(a, b)));
         return;
     }
+
     order.clear();
     order.resize(k, 0);
     let order = &mut order[..k];

@@ -1,5 +1,8 @@
-//! Reshape, Flatten, Squeeze, Unsqueeze, Shape, Size, Identity and Dropout: operators that read or change
-//! only a tensor's shape, or pass the tensor through.
+//! The ONNX operators Reshape, Flatten, Squeeze, Unsqueeze, Shape, Size, Identity and Dropout, which read or
+//! change only a tensor's shape, or pass the tensor through.
+//!
+//! The first four share one kernel, and differ only in the [`NewShape`] function that is built for them at
+//! load time.
 
 use smallvec::smallvec;
 
@@ -22,6 +25,7 @@ pub(super) fn dropout_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
         ..7 => !spec.flag("is_test", false)?,
         _ => spec.has(2) && spec.constant(2).is_none_or(|mode| mode.data != Data::Bool(vec![false])),
     };
+
     if training {
         return Err(Refusal::unsupported("training mode"));
     }
@@ -74,13 +78,18 @@ pub(super) fn reshape(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
+/// The new shape for Reshape: the attribute `shape` in early opsets, and input 1 in later ones.
 fn requested(spec: &Spec<'_>) -> Result<NewShape, Refusal> {
     let zero_stays = spec.flag("allowzero", false)?;
     let limits = *spec.limits();
     let listed = spec.ints("shape")?.map(<[i64]>::to_vec);
     Ok(Box::new(move |args| {
         let old = args.shape(0)?;
-        let new = resolve(&old, listed.as_deref().map_or_else(|| args.i64(1), Ok)?, zero_stays)?;
+        let requested = match listed.as_deref() {
+            Some(listed) => listed,
+            None => args.i64(1)?,
+        };
+        let new = resolve(&old, requested, zero_stays)?;
         rank(&new, &limits)?;
         limited(&new, limits.elements)?;
         Ok(new)
@@ -91,6 +100,7 @@ fn requested(spec: &Spec<'_>) -> Result<NewShape, Refusal> {
 /// `zero_stays` (`allowzero`) is set.
 fn resolve(old: &[usize], asked: &[i64], zero_stays: bool) -> Result<Vec<usize>, Reason> {
     let mut shape = Vec::with_capacity(asked.len());
+    // The axis with size -1, which counts as 1 until the other sizes are known.
     let mut open = None;
     for (at, &size) in asked.iter().enumerate() {
         shape.push(match size {
@@ -106,6 +116,7 @@ fn resolve(old: &[usize], asked: &[i64], zero_stays: bool) -> Result<Vec<usize>,
             })?,
         });
     }
+
     if let Some(open) = open {
         let rest: usize =
             shape.iter().try_fold(1_usize, |product, &size| product.checked_mul(size)).unwrap_or(0);
@@ -118,6 +129,7 @@ fn resolve(old: &[usize], asked: &[i64], zero_stays: bool) -> Result<Vec<usize>,
     Ok(shape)
 }
 
+/// The new shape for Flatten: a matrix whose rows span the axes before `axis`.
 fn flatten(spec: &Spec<'_>) -> Result<NewShape, Refusal> {
     let at = spec.int("axis", 1)?;
     Ok(Box::new(move |args| {
@@ -150,6 +162,8 @@ fn squeeze(spec: &Spec<'_>) -> Result<NewShape, Refusal> {
                 let mut gone = axes.iter().map(|&at| axis(at, shape.len())).collect::<Result<Vec<_>, _>>()?;
                 gone.sort_unstable();
                 gone.dedup();
+
+                // Remove the last axis first, so that the indices of the others stay valid.
                 for at in gone.into_iter().rev() {
                     if shape[at] != 1 {
                         return Err(format!(
@@ -174,6 +188,8 @@ fn unsqueeze(spec: &Spec<'_>) -> Result<NewShape, Refusal> {
         if rank > most {
             return Err(format!("the rank of the output is {rank}, over the limit of {most}"));
         }
+
+        // The axes refer to the output, so they are inserted in ascending order.
         let mut new = axes.iter().map(|&at| axis(at, rank)).collect::<Result<Vec<_>, _>>()?;
         new.sort_unstable();
         for at in new {

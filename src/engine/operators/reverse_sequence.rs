@@ -1,4 +1,5 @@
-//! ReverseSequence: reverses the first `sequence_lens[i]` steps of each sequence in a batch.
+//! The ONNX operator ReverseSequence: reverses the first `sequence_lens[i]` steps of each sequence in a
+//! batch. Later steps stay where they are.
 
 use super::{
     super::{DType, Tensor, plan::Kernel, tensor::Element, width::each_width},
@@ -19,6 +20,7 @@ pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     if spec.dtype(1)? != DType::I64 {
         return Err(Refusal::invalid("expected `sequence_lens` of type i64"));
     }
+
     Ok(Kernel::host(move |args| {
         let view = args.view(0)?;
         let lengths = ints(args.view(1)?)?;
@@ -32,17 +34,20 @@ pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
                 "expected {batch} values from 0 to {time} in `sequence_lens`, got {lengths:?}"
             ));
         }
-        let after: usize = rest.iter().product();
+
+        // List the input offset of each output element, in the order of the output.
+        let step_size: usize = rest.iter().product();
         let mut offsets = Vec::with_capacity(view.len());
-        for one in 0..*first {
-            for other in 0..*second {
-                let (at, entry) = if time_first { (one, other) } else { (other, one) };
+        for outer in 0..*first {
+            for inner in 0..*second {
+                let (step, entry) = if time_first { (outer, inner) } else { (inner, outer) };
                 let length = lengths[entry] as usize;
-                let from = if at < length { length - 1 - at } else { at };
+                let from = if step < length { length - 1 - step } else { step };
                 let row = if time_first { from * batch + entry } else { entry * time + from };
-                offsets.extend(row * after..(row + 1) * after);
+                offsets.extend(row * step_size..(row + 1) * step_size);
             }
         }
+
         Ok(Tensor::new(view.shape(), each_width!(view, data => Element::data(found(data, &offsets)))))
     }))
 }

@@ -1,4 +1,9 @@
-//! Scatter, ScatterElements, ScatterND and TensorScatter, and GatherND, which shares ScatterND's indexing.
+//! The ONNX operators Scatter, ScatterElements, ScatterND and TensorScatter, and GatherND, which shares
+//! ScatterND's indexing.
+//!
+//! A scatter returns a copy of its input with some elements updated. The operators differ only in how they
+//! address those elements: each turns its indices (`chosen`) into flat row-major offsets, and [`written`]
+//! applies the updates.
 
 use super::{
     super::{
@@ -86,7 +91,9 @@ fn written(
 
 fn replaced<T: Clone>(data: &[T], updates: &[T], offsets: impl Iterator<Item = usize>) -> Vec<T> {
     let mut data = data.to_vec();
-    offsets.zip(updates).for_each(|(offset, update)| data[offset].clone_from(update));
+    for (offset, update) in offsets.zip(updates) {
+        data[offset].clone_from(update);
+    }
     data
 }
 
@@ -97,7 +104,9 @@ fn reduced<T: Number>(
     by: Reduction,
 ) -> Vec<T> {
     let mut data = data.to_vec();
-    offsets.zip(updates).for_each(|(offset, update)| data[offset] = by.apply(data[offset], *update));
+    for (offset, update) in offsets.zip(updates) {
+        data[offset] = by.apply(data[offset], *update);
+    }
     data
 }
 
@@ -115,6 +124,7 @@ pub(super) fn scatter_elements(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
                 "expected `updates` to have the shape of `indices`, {chosen:?}, got {updates:?}"
             ));
         }
+
         let offsets = element_offsets(view.shape(), chosen, axis(at, view.shape().len())?)?;
         written(view, updates, offsets.into_iter(), by)
     }))
@@ -132,13 +142,16 @@ pub(super) fn slices(
     if batch > outer.len() || batch + depth > shape.len() || outer[..batch] != shape[..batch] {
         return Err(misfit());
     }
+
     let steps = row_major(shape);
     let indices = ints(chosen)?;
     let entries: usize = shape[..batch].iter().product();
     let count = outer.iter().product::<usize>();
     let entry = shape[batch..].iter().product::<usize>();
+
     let mut starts = Vec::with_capacity(count);
     for number in 0..count {
+        // Start at the batch entry that this tuple belongs to.
         let mut start = number / (count / entries) * entry;
         let tuple = &indices[number * depth..(number + 1) * depth];
         for ((&index, &size), step) in tuple.iter().zip(&shape[batch..]).zip(&steps[batch..]) {
@@ -175,6 +188,7 @@ pub(super) fn gather_nd(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let (starts, size) = slices(view.shape(), chosen, batch)?;
         let (outer, depth) = chosen.shape().split_at(chosen.shape().len() - 1);
         let shape = [outer, &view.shape()[batch + depth[0]..]].concat();
+
         let mut offsets = Vec::with_capacity(bounded(&shape, &limits)?);
         offsets.extend(starts.into_iter().flat_map(|start| start..start + size));
         Ok(Tensor { shape, data: each_width!(view, data => Element::data(found(data, &offsets))) })
@@ -200,6 +214,7 @@ pub(super) fn update(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
             return Err(Refusal::invalid(format!("expected `mode` to be linear or circular, got `{other}`")));
         }
     };
+
     Ok(Kernel::host(move |args| {
         let view = args.view(0)?;
         let updates = args.view(1)?;
@@ -212,6 +227,7 @@ pub(super) fn update(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
                 "cannot write `update` of shape {new:?} into `past_cache` of shape {old:?} along axis {at}"
             ));
         }
+
         let firsts = if args.has(2) { args.i64(2)?.to_vec() } else { vec![0; old[0]] };
         if firsts.len() != old[0] {
             return Err(format!(
@@ -220,6 +236,7 @@ pub(super) fn update(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
                 firsts.len()
             ));
         }
+
         let (before, along, after) = around(old, at);
         let mut offsets = Vec::with_capacity(updates.len());
         for block in 0..before {

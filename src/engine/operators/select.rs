@@ -1,6 +1,9 @@
-//! Gather, GatherElements, Concat, Slice, Split, Transpose, Expand, Tile and Where.
+//! The ONNX operators Gather, GatherElements, Concat, Slice, Split, Transpose, Expand, Tile and Where.
 //!
-//! These operators only move elements, so every element type, including strings, uses the same loops.
+//! These operators only move elements, so every element type, including strings, uses the same loops, through
+//! `each_width!`. At load time, a `*_type` or `*_types` function infers a node's output types, and the
+//! function named after the operator builds its kernel. The functions that validate shapes also serve the
+//! kernels in `on_burn`.
 
 use smallvec::SmallVec;
 
@@ -64,6 +67,7 @@ pub(super) fn gather(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let indices = indices(chosen, old[at])?;
         let shape = [&old[..at], chosen.shape(), &old[at + 1..]].concat();
         bounded(&shape, &limits)?;
+
         Ok(Tensor {
             data: each_width!(view, data => Element::data(pick(data, around(old, at), &indices))),
             shape,
@@ -120,6 +124,7 @@ fn joined<T: Element>(
 ) -> Result<Data, Reason> {
     let slices = views.iter().map(|view| view.unsigned().like(first)).collect::<Option<SmallVec<[_; 8]>>>();
     let slices = slices.ok_or("expected inputs of the same type")?;
+
     let mut out = Vec::with_capacity(count);
     let sizes: Dims = slices.iter().map(|slice| slice.len() / before.max(1)).collect();
     for block in 0..before {
@@ -158,6 +163,7 @@ impl Ranges {
         };
         let steps = if args.has(4) { ints(args.view(4)?)? } else { vec![1; starts.len()] };
         let axes = axes.unwrap_or_else(|| (0..starts.len() as i64).collect());
+
         if ends.len() != starts.len() || axes.len() != starts.len() || steps.len() != starts.len() {
             return Err("expected `starts`, `ends`, `axes` and `steps` of the same length".to_owned());
         }
@@ -189,11 +195,13 @@ pub(super) fn range(start: i64, end: i64, step: i64, size: usize) -> Result<Vec<
     let size = size as i64;
     let wrap = |at: i64| if at < 0 { at.saturating_add(size) } else { at };
     let mut indices = Vec::new();
+    // `low` and `high` are exclusive bounds.
     let (mut at, low, high) = match step {
         0 => return Err("`steps` must not contain 0".to_owned()),
         1.. => (wrap(start).clamp(0, size), -1, wrap(end).clamp(0, size)),
         _ => (wrap(start).clamp(-1, size - 1), wrap(end).clamp(-1, size - 1), size),
     };
+
     while at > low && at < high {
         indices.push(at as usize);
         at = at.saturating_add(step);
@@ -212,10 +220,12 @@ pub(super) fn part_sizes(
         Some(sizes) => sizes.to_vec(),
         None if args.has(1) => args.i64(1)?.to_vec(),
         None => {
+            // Without `split`, the parts are equal, except that the last ones may be smaller.
             let whole = size.div_ceil(parts);
             (0..parts).map(|part| whole.min(size.saturating_sub(part * whole)) as i64).collect()
         }
     };
+
     let sum = sizes.iter().try_fold(0_usize, |sum, &part| sum.checked_add(usize::try_from(part).ok()?));
     if sizes.len() != parts || sum != Some(size) {
         return Err(format!(
@@ -233,6 +243,7 @@ pub(super) fn split(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let view = args.view(0)?;
         let at = axis(at, view.shape().len())?;
         let sizes = part_sizes(args, fixed.as_deref(), view.shape()[at], parts)?;
+
         let mut start = 0;
         let mut tensors = SmallVec::new();
         for part in sizes {
@@ -253,6 +264,7 @@ pub(super) fn permutation(perm: Option<&[i64]>, shape: &[usize]) -> Result<Dims,
         Some(order) => order.iter().map(|&at| axis(at, shape.len())).collect::<Result<Dims, _>>()?,
         None => (0..shape.len()).rev().collect(),
     };
+
     let mut seen = order.clone();
     seen.sort_unstable();
     if !seen.iter().copied().eq(0..shape.len()) {
@@ -269,6 +281,7 @@ pub(super) fn transpose(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let view = args.view(0)?;
         let old = view.shape();
         let order = permutation(order.as_deref(), old)?;
+
         let steps = row_major(old);
         let shape: Vec<usize> = order.iter().map(|&at| old[at]).collect();
         let steps: Dims = order.iter().map(|&at| steps[at]).collect();
@@ -324,7 +337,9 @@ pub(super) fn tile(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let times = repeats(args, &limits)?;
         for (at, &times) in times.iter().enumerate() {
             let indices: Vec<usize> = (0..times).flat_map(|_| 0..tensor.shape[at]).collect();
-            let data = each_width!(tensor.view(), data => Element::data(pick(data, around(&tensor.shape, at), &indices)));
+            let data = each_width!(tensor.view(), data => {
+                Element::data(pick(data, around(&tensor.shape, at), &indices))
+            });
             tensor.shape[at] = indices.len();
             tensor.data = data;
         }
@@ -354,6 +369,7 @@ fn chosen<T: Clone>(
     out
 }
 
+/// Where: takes `X` where the condition is true and `Y` elsewhere, with broadcasting.
 pub(super) fn choose(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let limit = spec.limits().elements;
     Ok(Kernel::host(move |args| {
@@ -364,11 +380,13 @@ pub(super) fn choose(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let no = args.view(2)?;
         let target = broadcast(shape, &broadcast(yes.shape(), no.shape())?)?;
         elements(&target, limit)?;
-        // A guard that replaces nothing, such as the one against NaN in PyTorch's attention, need not copy.
-        // The fold vectorizes.
+
+        // If the condition is false everywhere, `Y` is the result and need not be copied. That is usual for a
+        // guard such as the one against NaN in PyTorch's attention. Unlike `any`, the fold vectorizes.
         if no.shape() == &target[..] && !condition.iter().fold(false, |any, holds| any | holds) {
             return args.take(2);
         }
+
         let steps =
             [&strides(shape, &target)[..], &strides(yes.shape(), &target), &strides(no.shape(), &target)];
         let data = each_width!(yes, yes => {

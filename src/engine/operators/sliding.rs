@@ -1,5 +1,9 @@
 //! Sliding-window geometry for convolution and pooling: kernel shape, strides, dilations and padding.
 //!
+//! [`Sliding`] holds a node's ONNX attributes. Once the input's shape is known, it yields an [`Axis`] for
+//! each spatial axis. The loops go over the kernel on the outside and over the output on the inside, and skip
+//! the padding, so no padded copy of the input is needed.
+//!
 //! A *position* of the window is an index into the output. An *element* of the window is an index into the
 //! kernel.
 
@@ -137,9 +141,11 @@ impl Sliding {
         let described = self.kernel.as_deref().unwrap_or(kernel);
         if sizes.is_empty() || kernel.len() != sizes.len() || described != kernel {
             return Err(format!(
-                "kernel shape {kernel:?} (`kernel_shape` {described:?}) does not match spatial shape {sizes:?}"
+                "kernel shape {kernel:?} (`kernel_shape` {described:?}) does not match \
+                 spatial shape {sizes:?}"
             ));
         }
+
         let axis = |at: usize| self.axis(at, sizes, kernel[at]);
         (0..sizes.len()).map(axis).collect()
     }
@@ -150,6 +156,7 @@ impl Sliding {
         let stride = self.stride(at, rank)?;
         let dilation = self.dilation(at, rank)?;
         let span = Axis::span(kernel, dilation)?;
+
         let (before, after) = match &self.padding {
             Padding::Explicit(pads) => explicit(pads.as_deref(), at, rank)?,
             Padding::Valid => (0, 0),
@@ -159,15 +166,17 @@ impl Sliding {
                 halves(total, *upper)
             }
         };
+
         let padded = Axis::padded(size, before, after)?;
         if size == 0 || padded < span {
             return Err(format!(
                 "a window of size {span} does not fit an axis of size {size} with pads {before} and {after}"
             ));
         }
+
         let ceil = self.ceil && matches!(self.padding, Padding::Explicit(_));
         let mut out = (padded - span) / stride + 1;
-        // A window that would start after the end of the input is dropped.
+        // `ceil_mode` adds a last, partial window, unless that would start after the end of the input.
         if ceil && !(padded - span).is_multiple_of(stride) && out * stride < size + before {
             out += 1;
         }
@@ -235,6 +244,7 @@ fn listed(values: Option<&[usize]>, at: usize, rank: usize, name: &str) -> Resul
     }
 }
 
+/// The padding at the start and the end of axis `at`, from the attribute `pads`.
 fn explicit(pads: Option<&[usize]>, at: usize, rank: usize) -> Result<(usize, usize), Reason> {
     match pads {
         None => Ok((0, 0)),
@@ -310,7 +320,8 @@ pub(super) fn scatter<T: Copy, U>(
 }
 
 /// Calls `visit` for each run along the last axis in which a kernel element is inside the input. It passes
-/// the first input offset, the input stride, and the range of output offsets.
+/// the first input offset, the input stride, and the range of output offsets. `input` and `output` are the
+/// flat indices over the axes that the recursion has already fixed.
 fn each_run(
     axes: &[Axis],
     element: &[usize],
@@ -322,11 +333,13 @@ fn each_run(
     if reached.is_empty() {
         return;
     }
+
     if axes.is_empty() {
         let first = input * axis.size + axis.under(reached.start, *index);
         let start = output * axis.out;
         return visit(first, axis.stride, start + reached.start..start + reached.end);
     }
+
     for position in reached {
         let at = (input * axis.size + axis.under(position, *index), output * axis.out + position);
         each_run(axes, element, at, visit);

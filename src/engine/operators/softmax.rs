@@ -1,4 +1,7 @@
-//! Softmax, LogSoftmax and Clip.
+//! The ONNX operators Softmax, LogSoftmax and Clip, which all work in place.
+//!
+//! A softmax normalizes each *group*: the `along` elements that differ only in their index on the axis. They
+//! lie `after` elements apart, so a group is contiguous only if `after` is 1.
 
 use super::{
     super::{
@@ -74,11 +77,13 @@ pub(super) fn softmax(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
-/// Calls `f` with each group of elements along an axis.
+/// Calls `f` with each group of elements along an axis. A group that is not contiguous is copied out and
+/// back.
 pub(super) fn each<T: Number>(data: &mut [T], along: usize, after: usize, f: impl Fn(&mut [T])) {
     if after == 1 {
         return data.chunks_exact_mut(along.max(1)).for_each(f);
     }
+
     let mut group = Vec::with_capacity(along);
     for block in data.chunks_exact_mut((along * after).max(1)) {
         for offset in 0..after {
@@ -95,6 +100,7 @@ pub(super) fn each<T: Number>(data: &mut [T], along: usize, after: usize, f: imp
 /// The number of elements per batch of groups. A batch stays in the L1 cache between passes.
 const BATCH_ELEMENTS: usize = 1024;
 
+/// Defines softmax and log-softmax for one float type. `$exp` exponentiates a slice in place.
 macro_rules! softmax {
     ($softmax:ident, $log_softmax:ident, $type:ty, $exp:expr) => {
         /// Softmax of each group of `along` elements, in place. A single group rarely fills whole SIMD
@@ -124,6 +130,7 @@ macro_rules! softmax {
                 $exp(exponentials);
                 sum += exponentials.iter().sum::<$type>();
             }
+
             let shift = sum.ln();
             group.iter_mut().for_each(|value| *value -= shift);
         }
@@ -158,6 +165,7 @@ pub(super) fn clip(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let fixed = spec.version() < 11;
     let low = spec.float("min", f32::MIN)?;
     let high = spec.float("max", f32::MAX)?;
+
     Ok(Kernel::host(move |args| {
         let mut tensor = args.take(0)?;
         macro_rules! clip {
@@ -176,6 +184,7 @@ pub(super) fn clip(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
                 clamp($data, low, high);
             }};
         }
+
         match &mut tensor.data {
             Data::F32(data) => clip!(F32, data),
             Data::F64(data) => clip!(F64, data),
@@ -193,6 +202,7 @@ pub(super) fn clip(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
+/// Reads Clip's optional input `min` or `max`.
 fn bound<'v, T>(
     view: Option<Result<TensorView<'v>, Reason>>,
     read: impl Fn(TensorView<'v>) -> Option<T>,
@@ -205,6 +215,7 @@ fn bound<'v, T>(
     }
 }
 
+/// Clamps each element. A NaN stays, because it fails both comparisons.
 fn clamp<T: Number>(data: &mut [T], low: Option<T>, high: Option<T>) {
     for value in data {
         if let Some(low) = low

@@ -1,4 +1,8 @@
-//! The view of a node that operators get at load time: attributes, input types and constant inputs.
+//! The view of an ONNX node that operators get at load time: attributes, input types and constant inputs.
+//!
+//! An operator reads a [`Spec`] to infer the node's output types and to build its kernel, and answers with a
+//! [`Refusal`] if it cannot run the node. A kernel is either *native*, the engine's own, or runs on the
+//! tensor library burn.
 
 use std::sync::Arc;
 
@@ -73,8 +77,8 @@ impl<'g> Spec<'g> {
         self.options.backend.unwrap_or_default().device().map_err(|error| Refusal::invalid(error.to_string()))
     }
 
-    /// The device for an operator that has no native kernel: burn-ndarray if the backend's lacks the type of
-    /// input 0.
+    /// The device for an operator that has no native kernel. It is the backend's, or burn-ndarray if the
+    /// backend's does not support the type of input 0.
     pub(super) fn device_or_ndarray(&self) -> Result<&'static dyn Device, Refusal> {
         let device = self.device()?;
         Ok(if device.supports(self.dtype(0)?) { device } else { device::ndarray() })
@@ -194,7 +198,8 @@ impl<'g> Spec<'g> {
         }
     }
 
-    /// Compiles the node once for the plan and the columnar program.
+    /// Compiles the node once for both of its users: the plan, which runs operator by operator, and the
+    /// columnar program, which runs the whole model over tiles of rows.
     pub(super) fn shared<T: Send + Sync + 'static>(
         &self,
         compile: fn(&Spec<'_>) -> Result<T, Refusal>,
@@ -237,6 +242,7 @@ impl<'g> Spec<'g> {
         self.attribute(name).is_some()
     }
 
+    /// Reads an integer attribute. Like the readers below, it fails if the attribute has another type.
     pub(crate) fn int(&self, name: &str, default: i64) -> Result<i64, Refusal> {
         match self.attribute(name) {
             None => Ok(default),

@@ -1,4 +1,4 @@
-//! SwiGLU: a gated linear unit with a Swish gate.
+//! The ONNX operator SwiGLU: a gated linear unit with a Swish gate.
 
 use super::{
     super::{
@@ -10,7 +10,7 @@ use super::{
     float::{Float, each_float},
 };
 
-/// `a * sigmoid(alpha * a) * b`.
+/// Builds the kernel for `gate * sigmoid(alpha * gate) * value`, whose inputs are `gate` and `value`.
 pub(super) fn swiglu(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let alpha = spec.float("alpha", 1.0)?;
     Ok(Kernel::host(move |args| {
@@ -19,6 +19,7 @@ pub(super) fn swiglu(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         if gate != shape {
             return Err(format!("expected inputs of the same shape, got {gate:?} and {shape:?}"));
         }
+
         each_float!(args.dtype(0)?, F => {
             Ok(Tensor { data: F::data(apply::<F>(args, alpha)?), shape: shape.to_vec() })
         })

@@ -1,5 +1,8 @@
 //! Trees (internal): the raw scores (margins) of an XGBoost or LightGBM ensemble for each row. The readers of
 //! those formats create this operator.
+//!
+//! The ensemble is compiled to a [`Forest`] at load time, which does the scoring. This file wraps it as a
+//! kernel and charges its memory and work to the budget.
 
 use std::sync::Arc;
 
@@ -81,6 +84,7 @@ pub(super) fn ask<X: Scalar>(forest: &Forest<X>, rows: usize, limit: usize) -> R
     elements(&[rows, forest.targets()], limit)
 }
 
+/// Builds the kernel, which maps `[rows, features]` to `[rows, targets]`, or to `[rows]` for one target.
 fn margins<X: Element>(spec: &Spec<'_>, ensemble: &Arc<Ensemble>) -> Result<Kernel, Refusal> {
     let most = spec.limits().elements;
     let forest = compile::<X>(ensemble, spec.limits())?;
@@ -96,6 +100,7 @@ fn margins<X: Element>(spec: &Spec<'_>, ensemble: &Arc<Ensemble>) -> Result<Kern
         if columns < forest.features() {
             return Err(format!("expected at least {} features per row, got {columns}", forest.features()));
         }
+
         let count = ask(&forest, rows, most)?;
         let mut margins = vec![X::default(); count];
         forest.sum(values, rows, columns, &mut margins);

@@ -1,5 +1,9 @@
-//! Elementwise operators with one input: math functions (Exp, Log, Sin, Abs and so on), activations (Relu,
-//! Sigmoid, Gelu and so on), Not, IsNaN and IsInf.
+//! Elementwise ONNX operators with one input: math functions (Exp, Log, Sin, Abs and so on), activations
+//! (Relu, Sigmoid, Gelu and so on), Not, IsNaN and IsInf.
+//!
+//! At load time, a function of floats is turned into [`Loops`] over whole slices, so that nothing is
+//! dispatched per element. [`Elementary`] and [`Double`] are the engine's SIMD implementations for `f32` and
+//! `f64`.
 
 use pulp::bytemuck::Pod;
 
@@ -35,7 +39,7 @@ pub(crate) struct Loops {
     pub(crate) f64: Loop<f64>,
 }
 
-/// Builds a vectorized [`Loop`] from an expression.
+/// Builds a vectorized [`Loop`] from an expression. In `|x: F| ..`, `F` becomes an alias of the float type.
 macro_rules! each {
     ($type:ty, |$x:ident: $float:ident| $body:expr) => {
         Box::new(move |values: &[$type], out: &mut [$type]| {
@@ -136,6 +140,7 @@ impl Loops {
     }
 }
 
+/// `ln(1 + exp(x))`, in a form whose exponential cannot overflow.
 fn softplus(x: f64) -> f64 {
     if x > 0.0 { x + (-x).exp().ln_1p() } else { x.exp().ln_1p() }
 }
@@ -242,6 +247,7 @@ pub(super) fn in_place<T: Pod>(function: &Loop<T>, data: &mut [T]) {
     });
 }
 
+/// The functions that are defined for integers too.
 #[derive(Clone, Copy)]
 enum Simple {
     Abs,
@@ -250,10 +256,12 @@ enum Simple {
     Relu,
 }
 
+/// Abs, Neg, Sign and Relu, for any numeric type.
 pub(super) fn number(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     if spec.dtype(0)?.is_float() {
         return float(spec);
     }
+
     let op = match spec.op().name.as_str() {
         "Abs" => Simple::Abs,
         "Neg" => Simple::Neg,
@@ -281,6 +289,7 @@ fn simple(tensor: &mut Tensor, op: Simple) -> Result<(), Reason> {
             })
         };
     }
+
     match &mut tensor.data {
         Data::I64(data) => each!(data, i64::wrapping_abs, i64::wrapping_neg, i64::signum),
         Data::I32(data) => each!(data, i32::wrapping_abs, i32::wrapping_neg, i32::signum),
@@ -306,6 +315,7 @@ pub(super) fn not(_: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
+/// IsNaN and IsInf.
 pub(super) fn test(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let nan = spec.op().name == "IsNaN";
     let positive = spec.flag("detect_positive", true)?;
@@ -317,6 +327,7 @@ pub(super) fn test(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
             (positive && value == f64::INFINITY) || (negative && value == f64::NEG_INFINITY)
         }
     };
+
     Ok(Kernel::host(move |args| {
         let view = args.view(0)?;
         let data = match view {

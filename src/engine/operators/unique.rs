@@ -1,4 +1,7 @@
-//! Unique: the distinct elements of a tensor, or its distinct slices along an axis.
+//! The ONNX operator Unique: the distinct elements of a tensor, or its distinct slices along an axis.
+//!
+//! It sorts the indices of the slices, so that equal ones are adjacent. Without `axis`, the tensor is
+//! flattened and each element is a slice. Three more outputs describe the [`Groups`] of equal slices.
 
 use std::cmp::Ordering;
 
@@ -27,6 +30,7 @@ pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
             Some(at) => (view.shape().to_vec(), axis(at, view.shape().len())?),
             None => (vec![view.len()], 0),
         };
+
         let layout = around(&shape, at);
         budget::sort(view.len(), layout.1)?;
         let (data, groups) = each_view!(view, data => {
@@ -34,6 +38,7 @@ pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
             (Element::data(pick(data, layout, &groups.firsts)), groups)
         });
         shape[at] = groups.firsts.len();
+
         let list = |indices: Vec<usize>| {
             Tensor::i64([indices.len()], indices.into_iter().map(|index| index as i64).collect())
         };
@@ -72,6 +77,7 @@ struct Groups {
     firsts: Vec<usize>,
     /// The group of each slice (output `inverse_indices`).
     members: Vec<usize>,
+    /// The number of slices in each group (output `counts`).
     counts: Vec<usize>,
 }
 
@@ -97,8 +103,13 @@ impl Groups {
     fn by_first_occurrence(mut self) -> Groups {
         let order = sorted_indices(self.firsts.len(), &|a, b| self.firsts[a].cmp(&self.firsts[b]));
         let mut numbers = vec![0; order.len()];
-        order.iter().enumerate().for_each(|(number, &group)| numbers[group] = number);
-        self.members.iter_mut().for_each(|group| *group = numbers[*group]);
+        for (number, &group) in order.iter().enumerate() {
+            numbers[group] = number;
+        }
+        for group in &mut self.members {
+            *group = numbers[*group];
+        }
+
         Groups {
             firsts: order.iter().map(|&group| self.firsts[group]).collect(),
             counts: order.iter().map(|&group| self.counts[group]).collect(),

@@ -1,4 +1,8 @@
 //! A load-time cache that packs each weight tensor once, however many layers use it.
+//!
+//! *Packing* copies constant weights into the layout of a kernel, such as the [`Panels`] of matrix
+//! multiplication. Without the cache, layers that share a tensor would each keep a copy. Tensors and nodes
+//! are identified by their addresses.
 
 use std::{any::Any, cell::RefCell, collections::HashMap, sync::Arc};
 
@@ -12,7 +16,8 @@ use super::{
 pub(crate) struct WeightCache {
     /// The panels of each tensor; `None` if there was no memory for them.
     panels: RefCell<HashMap<*const Tensor, Packed>>,
-    /// Compiled state that a node's kernel shares with the columnar program.
+    /// Compiled state that a node's kernel shares with the columnar program, the form of the model that runs
+    /// over tiles of rows.
     nodes: RefCell<HashMap<*const Node, Compiled>>,
     /// Weights that are packed from several tensors, with those tensors.
     combined: RefCell<HashMap<Vec<*const Tensor>, Combined>>,
@@ -40,11 +45,12 @@ impl WeightCache {
         tensors: Vec<Arc<Tensor>>,
         pack: impl FnOnce() -> Option<T>,
     ) -> Option<Arc<T>> {
-        let key = Vec::from_iter(tensors.iter().map(Arc::as_ptr));
+        let key: Vec<_> = tensors.iter().map(Arc::as_ptr).collect();
         let known = self.combined.borrow().get(&key).map(|(_, packed)| Arc::clone(packed));
         if let Some(Ok(known)) = known.map(Arc::downcast) {
             return Some(known);
         }
+
         let packed = Arc::new(pack()?);
         self.combined.borrow_mut().insert(key, (tensors, Arc::clone(&packed) as Compiled));
         Some(packed)
@@ -60,6 +66,7 @@ impl WeightCache {
         if let Some(Ok(known)) = known.map(Arc::downcast) {
             return Ok(known);
         }
+
         let compiled = Arc::new(compile()?);
         self.nodes.borrow_mut().insert(node, Arc::clone(&compiled) as _);
         Ok(compiled)

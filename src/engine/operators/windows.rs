@@ -1,4 +1,8 @@
-//! HannWindow, HammingWindow, BlackmanWindow and MelWeightMatrix.
+//! The ONNX operators that generate constants for audio processing.
+//!
+//! HannWindow, HammingWindow and BlackmanWindow give the weights that taper a frame before a Fourier
+//! transform. MelWeightMatrix gives the matrix that sums the frequency bins of a spectrogram into bands on
+//! the mel scale.
 
 use std::f64::consts::PI;
 
@@ -46,12 +50,14 @@ pub(super) fn window(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     };
     let periodic = spec.flag("periodic", true)?;
     let limit = spec.limits().elements;
+
     Ok(Kernel::host(move |args| {
         let count = elements(&[size(args.view(0)?)?], limit)?;
         let period = if periodic { count } else { count.saturating_sub(1) };
         if period == 0 && count > 0 {
             return Err("a symmetric window (`periodic` = 0) of `size` 1 is undefined".to_owned());
         }
+
         let value = |index: usize| {
             let angle = 2.0 * PI * index as f64 / period as f64;
             weights[0] + weights[1] * angle.cos() + weights[2] * (2.0 * angle).cos()
@@ -70,6 +76,7 @@ pub(super) fn mel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let ([low], [high]) = (&to_f64(args.view(3)?)?[..], &to_f64(args.view(4)?)?[..]) else {
             return Err("expected `lower_edge_hertz` and `upper_edge_hertz` to be scalars".to_owned());
         };
+
         let bins = length / 2 + 1;
         elements(&[bins, bands], limit)?;
         let edges = edges(bands, length as f64, rate as f64, *low, *high);
@@ -96,9 +103,13 @@ fn triangles(edges: &[f64], bins: usize, bands: usize) -> Result<Vec<f64>, Reaso
                 "the mel band from bin {begin} to {end} is out of range for {bins} spectrogram bins"
             ));
         }
+
         for bin in begin as usize..end as usize {
-            let (at, rise, fall) = (bin as f64, peak - begin, end - peak);
-            weights[bin * bands + band] = if at < peak { (at - begin) / rise } else { (end - at) / fall };
+            let position = bin as f64;
+            let rise = peak - begin;
+            let fall = end - peak;
+            weights[bin * bands + band] =
+                if position < peak { (position - begin) / rise } else { (end - position) / fall };
         }
         weights[peak as usize * bands + band] = 1.0;
     }

@@ -1,4 +1,9 @@
-//! Builds a plan from a graph: compiles each node, and assigns each value a slot for its live range.
+//! Builds an execution plan from a graph: compiles each node to a kernel, and assigns each value a slot for
+//! its live range.
+//!
+//! A *slot* is an entry in the array that holds the tensors of one run. Slots are allocated like registers:
+//! the nodes are visited in execution order, and a slot is free again once the last reader of its value has
+//! been seen. Constants need no slot, because all runs share them.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -11,13 +16,17 @@ use super::{
     Constant, Plan, Routine, Source, Step,
 };
 
+/// The state of slot allocation for one graph.
 struct Builder<'g> {
     graph: &'g Graph,
     constants: Vec<Arc<Tensor>>,
+    /// The index in `constants` of each constant that has been read so far.
     numbers: HashMap<ValueId, u32>,
     /// The slot of each live value.
     places: HashMap<ValueId, u32>,
+    /// The slots that can be reused.
     free: Vec<u32>,
+    /// The number of slots allocated so far.
     slots: u32,
     /// The remaining uses of each value.
     reads: Vec<usize>,
@@ -39,10 +48,13 @@ pub(crate) fn routine(graph: &Graph, options: &Options, cache: &WeightCache) -> 
         slots: 0,
         reads: graph.uses(),
     };
+
+    // The inputs take the first slots, in order, which is where a run puts them.
     for (input, _) in &graph.inputs {
         let slot = builder.take_slot();
         builder.places.insert(*input, slot);
     }
+
     let mut steps = Vec::with_capacity(graph.nodes.len());
     for node in &graph.nodes {
         let spec = Spec::new(graph, node, options).sharing(cache);
@@ -56,13 +68,17 @@ pub(crate) fn routine(graph: &Graph, options: &Options, cache: &WeightCache) -> 
             }
             Refusal::Invalid(reason) => Error::invalid(format!("node {}", node.place()), reason),
         })?;
+
         let place = node.place();
+        // The sources come first, so that an output can reuse the slot of an input that is read for the last
+        // time.
         let sources = builder.sources(node.inputs.as_slice());
         let mut targets: Vec<_> = node.outputs.iter().map(|output| builder.target(*output)).collect();
         // The kernel may omit trailing outputs that are unused.
         targets.truncate(targets.iter().rposition(Option::is_some).map_or(0, |last| last + 1));
         steps.push(Step { place, operator: node.op.name.clone(), kernel, sources, targets });
     }
+
     let outputs = builder.outputs();
     Ok(Routine {
         constants: constants(builder.constants, &steps),
@@ -72,7 +88,8 @@ pub(crate) fn routine(graph: &Graph, options: &Options, cache: &WeightCache) -> 
     })
 }
 
-/// Reserves memory on the device for the constants that burn kernels read.
+/// Wraps the constants, and reserves memory for a device copy of those that a kernel on burn, the tensor
+/// library, reads.
 fn constants(tensors: Vec<Arc<Tensor>>, steps: &[Step]) -> Vec<Constant> {
     let mut is_for_burn = vec![false; tensors.len()];
     for source in steps.iter().filter(|step| step.kernel.is_on_burn()).flat_map(|step| &step.sources) {
@@ -80,6 +97,7 @@ fn constants(tensors: Vec<Arc<Tensor>>, steps: &[Step]) -> Vec<Constant> {
             is_for_burn[*index as usize] = true;
         }
     }
+
     tensors
         .into_iter()
         .zip(is_for_burn)
@@ -109,6 +127,7 @@ impl Builder<'_> {
         for input in inputs {
             sources.push(input.map_or(Source::Absent, |id| self.source(id)));
         }
+
         for (source, input) in sources.iter().zip(inputs) {
             if let (Source::Slot(slot, true), Some(id)) = (source, input) {
                 self.places.remove(id);
@@ -118,11 +137,13 @@ impl Builder<'_> {
         sources
     }
 
+    /// Resolves one read of a value, and counts it against the value's remaining uses.
     fn source(&mut self, id: ValueId) -> Source {
         if let Some(tensor) = self.graph.constant(id) {
             let tensor = Arc::clone(tensor);
             return self.constant(id, &tensor);
         }
+
         let reads = &mut self.reads[id.index()];
         *reads = reads.saturating_sub(1);
         match self.places.get(&id) {
@@ -131,6 +152,7 @@ impl Builder<'_> {
         }
     }
 
+    /// Allocates the slot for an output; `None` if the output is omitted or nothing reads it.
     fn target(&mut self, output: Option<ValueId>) -> Option<u32> {
         let id = output.filter(|id| self.reads[id.index()] > 0)?;
         let slot = self.take_slot();

@@ -1,4 +1,12 @@
-//! An operator as the interpreter calls it: a closure over its attributes, and the arguments of one call.
+//! The interface between the interpreter and the operators.
+//!
+//! When a model is loaded, each node is compiled to a [`Kernel`]: a closure over its parsed attributes. In a
+//! run the interpreter calls it with [`Args`], through which it reads its arguments. Each is a [`Constant`]
+//! of the model, or lies in a *slot*, the storage for one value of the run.
+//!
+//! A *native* kernel is the engine's own code and computes in host memory. Other kernels use the tensor
+//! library burn, whose tensors live on a device. [`Kernel::call`] moves arguments to the host where needed,
+//! and charges the call to the run's [`budget`] of memory and work.
 
 use std::{
     cell::Cell,
@@ -75,6 +83,7 @@ impl Kernel {
             let outputs = call(&mut Operands { args, device });
             // The temporaries are gone, and the interpreter adds the results.
             budget::settle(alive);
+
             match (outputs, &fallback) {
                 (Err(Fault::Unsupported(what)), Some(native)) => {
                     tracing::debug!("running a native kernel: burn does not support {what}");
@@ -107,9 +116,13 @@ impl Kernel {
         if self.needs_host {
             args.to_host()?;
         }
+
+        // The fast path: the budget needs no recount of the live bytes, and all output elements have a fixed
+        // size.
         if !budget::call(args.reading())? && self.texts.is_none() {
             return (self.call)(args);
         }
+
         // A kernel whose output is larger than its largest argument checks the budget itself.
         let largest = args.count()?;
         let longest = self.texts.map(|longest| longest.max(args.longest_text()));
@@ -139,12 +152,15 @@ impl Constant {
         &self.tensor
     }
 
+    /// The constant on `device`. The copy is cached if memory was reserved for it, and is otherwise made for
+    /// each call.
     pub(super) fn on(&self, device: &'static dyn Device) -> Result<DeviceTensor, Fault> {
         let upload = || DeviceTensor::upload(device, (*self.tensor).clone());
         let Some(uploaded) = &self.uploaded else {
             budget::hold(self.tensor.view().bytes())?;
             return upload();
         };
+
         if let Some(tensor) = uploaded.get() {
             return Ok(tensor.clone());
         }
@@ -329,6 +345,7 @@ impl<'r> Args<'r, '_> {
                 return Ok(tensor);
             }
         }
+
         if let Some(Source::Slot(slot, _)) = self.sources.get(index) {
             self.slots[*slot as usize].to_host()?;
         }

@@ -1,5 +1,9 @@
-//! The execution plan: a graph's nodes as kernels, and its values as slots that are reused after their last
-//! use.
+//! The execution plan: the form in which a loaded model runs.
+//!
+//! [`build()`] compiles an optimised graph to a list of steps. Each step has a [`Kernel`], the compiled
+//! operator of one node, and says where its arguments come from and where its results go. A run executes the
+//! steps in order, and keeps its tensors in numbered [`Slot`]s, which are reused after a value's last use.
+//! Slots belong to a run, so threads can share a plan.
 
 mod build;
 mod kernel;
@@ -20,7 +24,7 @@ use super::Limits;
 pub enum RanOn {
     /// A kernel of the engine's own.
     Native,
-    /// A burn backend.
+    /// A backend of the tensor library burn.
     Burn,
 }
 
@@ -30,6 +34,7 @@ struct Step {
     place: String,
     operator: String,
     kernel: Kernel,
+    /// The location of each argument.
     sources: Vec<Source>,
     /// The slot of each output; `None` if it is unused.
     targets: Vec<Option<u32>>,

@@ -1,4 +1,7 @@
-//! The arguments of a kernel that runs on burn.
+//! The arguments of a kernel that runs on burn, the tensor library behind the device backends.
+//!
+//! An argument may be a constant of the model, or lie in a slot of the run, in host memory or on the device.
+//! [`Operands`] uploads it when the kernel asks for it, and charges copies to the run's memory budget.
 
 use std::ops::RangeBounds;
 
@@ -25,9 +28,11 @@ impl<'r, 'a> Operands<'_, 'r, 'a> {
             Source::Constant(constant) => return self.args.constants[constant as usize].on(self.device),
             Source::Absent => return Err(format!("input {index} is missing").into()),
         };
+
         let tensor = match std::mem::replace(slot, Slot::Empty) {
             Slot::Empty => return Err(format!("input {index} is not computed").into()),
             Slot::Borrowed(view) => {
+                // The caller owns this input, so the slot keeps the view and a copy is uploaded.
                 *slot = Slot::Borrowed(view);
                 budget::hold(view.bytes())?;
                 return DeviceTensor::upload(self.device, view.to_tensor());
@@ -47,7 +52,9 @@ impl<'r, 'a> Operands<'_, 'r, 'a> {
     /// Moves these arguments to host memory, where shapes, axes and indices are read and validated.
     pub(crate) fn on_host(&mut self, indices: impl RangeBounds<usize>) -> Result<&Args<'r, 'a>, Reason> {
         for (index, source) in self.args.sources.iter().enumerate() {
-            if let (Source::Slot(slot, _), true) = (source, indices.contains(&index)) {
+            if let Source::Slot(slot, _) = source
+                && indices.contains(&index)
+            {
                 self.args.slots[*slot as usize].to_host()?;
             }
         }

@@ -1,4 +1,9 @@
-//! The interpreter: one pass over the steps.
+//! The interpreter, which runs a model's execution plan in one pass over its steps.
+//!
+//! The tensors of a run live in an array of *slots*. Each step calls a kernel, a compiled operator, with
+//! arguments from slots and constants. It then drops the arguments that no later step reads, and stores the
+//! results. Memory and work are charged to a thread-local [`Budget`], and a panic in a kernel becomes an
+//! error that names the node.
 
 use std::{
     cell::Cell,
@@ -23,6 +28,7 @@ pub(crate) fn evaluate(kernel: &Kernel, inputs: &[Option<Arc<Tensor>>]) -> Resul
     let run = Run { rounds: &Cell::new(0), before: budget::alive() };
     let constants: Vec<_> =
         inputs.iter().flatten().map(|tensor| Constant::new(Arc::clone(tensor), false)).collect();
+
     let mut number = 0;
     let source = |input: &Option<Arc<Tensor>>| match input {
         None => Source::Absent,
@@ -32,22 +38,26 @@ pub(crate) fn evaluate(kernel: &Kernel, inputs: &[Option<Arc<Tensor>>]) -> Resul
         }
     };
     let sources: Vec<Source> = inputs.iter().map(source).collect();
+
     let outputs = kernel.call(&mut Args { slots: &mut [], constants: &constants, sources: &sources, run })?;
     outputs.into_iter().map(Output::into_host).collect()
 }
 
 impl Plan {
-    /// Computes the outputs. The inputs are those of the model, checked already.
+    /// Computes the outputs. The inputs are those of the model, checked already. Calls `finished` with the
+    /// name of the operator after each step.
     pub(crate) fn run(
         &self,
         inputs: &[TensorView<'_>],
         finished: &mut dyn FnMut(&str, RanOn),
     ) -> Result<Vec<Tensor>, Error> {
+        // Count the finished steps, so that a panic can be attributed to the next one.
         let mut at = 0;
         let mut count = |operator: &str, ran_on| {
             at += 1;
             finished(operator, ran_on);
         };
+
         let inputs = inputs.iter().map(|view| Slot::Borrowed(*view));
         let run = Run { rounds: &Cell::new(0), before: 0 };
         let _budget = Budget::new(&self.limits);
@@ -73,6 +83,7 @@ impl Plan {
 }
 
 impl Routine {
+    /// The label of a step in error messages. An index past the last step stands for collecting the outputs.
     fn place(&self, step: usize) -> String {
         self.steps.get(step).map_or_else(|| "`outputs`".to_owned(), |step| step.place.clone())
     }
@@ -90,16 +101,20 @@ impl Routine {
         // Loop-carried values are charged here, not by the enclosing graph.
         budget::add(slots.iter().map(Slot::bytes).sum());
         slots.resize_with(self.slots, || Slot::Empty);
+
         for step in &self.steps {
             let fail = |reason| Error::Run { node: step.place.clone(), reason };
             let mut args =
                 Args { slots: &mut slots, constants: &self.constants, sources: &step.sources, run };
             let given = step.kernel.call(&mut args).map_err(fail)?;
+
+            // Drop the arguments whose last use this was.
             for source in &step.sources {
                 if let Source::Slot(slot, true) = source {
                     slots[*slot as usize] = Slot::Empty;
                 }
             }
+
             if given.len() < step.targets.len() {
                 return Err(fail(format!("expected {} outputs, got {}", step.targets.len(), given.len())));
             }
@@ -113,8 +128,10 @@ impl Routine {
                     slots[*target as usize] = slot;
                 }
             }
+
             finished(&step.operator, ran_on);
         }
+
         let fail = |reason| Error::Run { node: self.place(self.steps.len()), reason };
         let output = |source: &Source| {
             Args { slots: &mut slots, constants: &self.constants, sources: &[*source], run }

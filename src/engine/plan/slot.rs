@@ -1,4 +1,8 @@
-//! Values at run time: borrowed from the caller, owned in host memory, or on a device.
+//! The storage for tensors while a model runs.
+//!
+//! The interpreter keeps each value in a [`Slot`]: borrowed from the caller, owned in host memory, or on a
+//! device. A result stays where its operator computed it, and is transferred only when a reader needs it
+//! elsewhere.
 
 use crate::{DType, Tensor, TensorView, device::DeviceTensor};
 

@@ -1,4 +1,7 @@
 //! Heads: the steps that turn an output of a graph into an embedding or into probabilities.
+//!
+//! Exported networks usually end in raw logits, or in one vector for each token. A [`Head`] appends standard
+//! ONNX operators to such an output, so that the model file itself yields the final result.
 
 use embergrid_types::{Error, Result};
 
@@ -40,15 +43,18 @@ pub enum Pooling {
 }
 
 impl Head<'_> {
+    /// Appends the head's operators to the graph's `output`, and declares their results as new outputs.
     pub(super) fn embed(&self, editor: &mut Editor, output: &Declared) -> Result<()> {
         let rows = output.shape.first().cloned().unwrap_or(Dim::Unknown);
         let width = self.width(output)?;
+
         let floats = editor.cast(&output.name, element::FLOAT);
         let pooled = match self {
             Head::Embedding { pooling: Some(pooling), .. } => pooling.embed(editor, &floats),
             _ => floats,
         };
         let matrix = editor.node("Flatten", &[&pooled], vec![int("axis", 1)]);
+
         let mut along_rows = |operator| editor.node(operator, &[&matrix], vec![int("axis", 1)]);
         let (name, value) = match self {
             Head::Embedding { normalize: true, .. } => (EMBEDDING, along_rows("LpNormalization")),
@@ -57,6 +63,7 @@ impl Head<'_> {
             Head::Sigmoid => (PROBABILITIES, editor.node("Sigmoid", &[&matrix], Vec::new())),
         };
         editor.add_output(name, value.clone(), element::FLOAT, vec![rows.clone(), width]);
+
         if let Head::Softmax { labels } = self {
             let label = best_label(editor, &matrix, labels);
             editor.add_output(LABEL, label, element::STRING, vec![rows.clone()]);
@@ -67,11 +74,13 @@ impl Head<'_> {
         Ok(())
     }
 
-    /// The elements in a row of the result, as far as the graph declares them.
+    /// The number of elements in a row of the result, as far as the graph declares it. Fails if the output's
+    /// shape does not suit this head.
     fn width(&self, output: &Declared) -> Result<Dim> {
         let refuse = |fault: &str, hint: &'static str| {
             Err(Error::invalid(format!("the output {output} {fault}")).hint(hint))
         };
+
         let is_pooled = matches!(self, Head::Embedding { pooling: Some(_), .. });
         let width = match (is_pooled, &output.shape[..]) {
             (_, []) => Dim::Unknown,
@@ -82,6 +91,7 @@ impl Head<'_> {
                 None => return refuse("has no fixed width", "for the vectors of tokens, set `pooling`"),
             },
         };
+
         match (self, &width) {
             (Head::Softmax { .. }, Dim::Fixed(1)) | (Head::Softmax { labels: [_] }, _) => {
                 refuse("has one class, whose softmax is always 1", "set activation = \"sigmoid\"")
@@ -95,7 +105,8 @@ impl Head<'_> {
 }
 
 impl Pooling {
-    /// Unlike `ReduceMean`, these operators have the same form in every operator set.
+    /// Appends the operators that pool `tokens`, and returns their result. Unlike `ReduceMean`, these
+    /// operators have the same form in every operator set.
     fn embed(self, editor: &mut Editor, tokens: &str) -> String {
         match self {
             Pooling::Mean => {
@@ -112,11 +123,13 @@ impl Pooling {
     }
 }
 
+/// Appends the operators that give the name of each row's most probable class, and returns their result.
 fn best_label(editor: &mut Editor, logits: &str, labels: &[String]) -> String {
     let best = editor.node("ArgMax", &[logits], vec![int("axis", 1), int("keepdims", 0)]);
     if labels.is_empty() {
         return editor.cast(&best, element::STRING);
     }
+
     let labels = editor.constant(TensorProto {
         dims: vec![labels.len() as i64],
         data_type: element::STRING,
@@ -126,6 +139,7 @@ fn best_label(editor: &mut Editor, logits: &str, labels: &[String]) -> String {
     editor.node("Gather", &[&labels, &best], Vec::new())
 }
 
+/// The product of the dimensions; `None` if one is not fixed, or on overflow.
 fn fixed_product(dims: &[Dim]) -> Option<usize> {
     dims.iter().try_fold(1, |product: usize, dim| match dim {
         Dim::Fixed(size) => product.checked_mul(*size),

@@ -1,4 +1,8 @@
-//! Puts an image decoder before a graph.
+//! Puts an image decoder before a graph, so that a model of pixels accepts JPEG and PNG files.
+//!
+//! This file only edits the ONNX model. It replaces the input of pixels by an input of files and a
+//! `DecodeImage` node, whose attributes hold the [`Image`] options. That operator decodes the files when the
+//! model runs.
 
 use embergrid_types::{Error, Result};
 
@@ -50,7 +54,7 @@ pub enum Interpolation {
     Bicubic,
 }
 
-/// The rounding of half an odd margin.
+/// The rounding of a centred crop's offset, when the margin around the crop is an odd number of pixels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CropRounding {
     /// To the even number, as in torchvision and timm.
@@ -62,6 +66,8 @@ pub enum CropRounding {
 impl Image {
     /// The height and width of the tensor, or the reason why the options are invalid.
     pub(crate) fn output_size(&self) -> std::result::Result<[usize; 2], String> {
+        // `least` is the smallest height and width that a resized image can have, so the crop must fit into
+        // it.
         let (least, size) = match (self.resize, self.crop) {
             (Resize::Exact(size), crop) => (size, crop.unwrap_or(size)),
             (Resize::ShorterSide(side), Some(crop)) => ([side; 2], crop),
@@ -69,19 +75,21 @@ impl Image {
                 return Err("a `size` of one number needs a `crop`; or write [height, width]".to_owned());
             }
         };
+
         if !least.iter().chain(&size).all(|side| (1..=MAX_SIZE).contains(side)) {
             return Err(format!("`size` and `crop` must be within 1 to {MAX_SIZE} pixels"));
         }
         if size[0] > least[0] || size[1] > least[1] {
             return Err("`crop` is larger than `size`".to_owned());
         }
-        if !self.mean.iter().chain(&self.std).all(|it| it.is_finite()) || self.std.iter().any(|it| *it <= 0.0)
-        {
+        let is_finite = self.mean.iter().chain(&self.std).all(|value| value.is_finite());
+        if !is_finite || self.std.iter().any(|deviation| *deviation <= 0.0) {
             return Err("`mean` and `std` must be finite, and `std` positive".to_owned());
         }
         Ok(size)
     }
 
+    /// Adds the input of files and the decoder, and feeds the graph's former input of pixels from it.
     pub(super) fn embed(&self, editor: &mut Editor) -> Result<()> {
         let [height, width] =
             self.output_size().map_err(|reason| Error::invalid(reason).within("[image]"))?;
@@ -93,8 +101,11 @@ impl Image {
                 .zip(sizes)
                 .all(|(dim, size)| !matches!(dim, Dim::Fixed(fixed) if *fixed != size))
         };
+
         let file = editor.add_input(IMAGE, element::STRING, vec![rows(), Dim::Fixed(1)]);
         let [planes] = editor.custom((DOMAIN, DECODE_IMAGE), IMAGE, &file, self.attributes());
+
+        // The decoder outputs `[N, 3, H, W]`. A graph that takes `[N, H, W, 3]` needs a Transpose.
         let has_channels_last = input.shape[3] == Dim::Fixed(3) && input.shape[1] != Dim::Fixed(3);
         let pixels = if has_channels_last && fits([1, height, width, 3]) {
             editor.node("Transpose", &[&planes], vec![ints("perm", [0, 2, 3, 1])])
@@ -106,11 +117,12 @@ impl Image {
             ))
             .hint("set `size` and `crop` under [image] as in training"));
         };
+
         editor.feed(&input, &pixels);
         Ok(())
     }
 
-    /// The attributes of the operator, which reads them back.
+    /// The options, encoded as the attributes of the `DecodeImage` node.
     fn attributes(&self) -> Vec<AttributeProto> {
         let sides = |name, sides: &[usize]| ints(name, sides.iter().map(|side| *side as i64));
         let mut attributes = vec![
@@ -123,7 +135,9 @@ impl Image {
             floats("mean", &self.mean),
             floats("std", &self.std),
         ];
-        attributes.extend(self.crop.map(|crop| sides("crop", &crop)));
+        if let Some(crop) = self.crop {
+            attributes.push(sides("crop", &crop));
+        }
         attributes
     }
 }
@@ -133,7 +147,7 @@ fn take_pixels(editor: &mut Editor) -> Result<Declared> {
     let is_image = |input: &&Declared| {
         input.shape.len() == 4 && [element::FLOAT, element::FLOAT16, element::DOUBLE].contains(&input.element)
     };
-    let names = Vec::from_iter(editor.inputs().filter(is_image).map(|input| input.name.clone()));
+    let names: Vec<_> = editor.inputs().filter(is_image).map(|input| input.name.clone()).collect();
     let only = if let [name] = &names[..] { editor.take_input(name) } else { None };
     only.ok_or_else(|| {
         Error::invalid(

@@ -1,4 +1,8 @@
 //! Finds the inputs of texts and images in a graph that is being loaded.
+//!
+//! Such an input is read by a tokenizer or an image decoder: an operator of the engine's own [`DOMAIN`] that
+//! was embedded in the model file. Loading gives image inputs their proper type, and gets a valid example for
+//! each such input, with which the model can be tried out.
 
 use super::{DECODE_IMAGE, DOMAIN};
 #[cfg(feature = "media")]
@@ -15,8 +19,11 @@ pub(crate) fn type_images(graph: &mut Graph) {
     let uses = graph.uses();
     let mut is_image = vec![false; uses.len()];
     for node in graph.nodes.iter().filter(|node| node.op.parts() == (DOMAIN, DECODE_IMAGE)) {
-        first_input(node).into_iter().for_each(|id| is_image[id.index()] = uses[id.index()] == 1);
+        if let Some(id) = first_input(node) {
+            is_image[id.index()] = uses[id.index()] == 1;
+        }
     }
+
     for (id, port) in &mut graph.inputs {
         if port.dtype == DType::Str && is_image[id.index()] {
             port.dtype = DType::Bytes;
@@ -27,7 +34,7 @@ pub(crate) fn type_images(graph: &mut Graph) {
 
 /// For each input that is tokenized or decoded, one element for trial runs.
 pub(crate) fn examples(graph: &Graph, options: &Options) -> Vec<Option<Data>> {
-    let readers = Vec::from_iter(graph.nodes.iter().filter(|node| node.op.domain == DOMAIN));
+    let readers: Vec<_> = graph.nodes.iter().filter(|node| node.op.domain == DOMAIN).collect();
     let of_input = |input: ValueId| {
         let reader = readers.iter().find(|node| first_input(node) == Some(input))?;
         example(&Spec::new(graph, reader, options))

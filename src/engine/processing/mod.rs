@@ -71,6 +71,7 @@ impl Processing<'_> {
     pub fn embed(&self, model: &[u8], limits: &Limits) -> Result<Vec<u8>> {
         let _budget = Budget::of_file(model.len(), limits);
         let mut editor = Editor::open(model, limits)?;
+
         if let Some(text) = &self.text {
             text.embed(&mut editor)?;
         }
@@ -80,6 +81,7 @@ impl Processing<'_> {
         if self.preprocesses() {
             self.check_other_inputs(&editor)?;
         }
+
         self.embed_outputs(&mut editor)?;
         editor.finish()
     }
@@ -88,6 +90,7 @@ impl Processing<'_> {
         self.text.is_some() || self.image.is_some()
     }
 
+    /// Fails if the graph has an input that neither preprocessing nor [`Self::inputs`] accounts for.
     fn check_other_inputs(&self, editor: &Editor) -> Result<()> {
         let Some(other) = editor.inputs().find(|input| !self.inputs.contains(&&*input.name)) else {
             return Ok(());
@@ -96,16 +99,20 @@ impl Processing<'_> {
             .hint("export the model without it, or list its features under [[inputs]]"))
     }
 
+    /// Replaces, keeps or drops each of the graph's outputs, as [`Self::outputs`] specifies.
     fn embed_outputs(&self, editor: &mut Editor) -> Result<()> {
         let outputs = editor.take_outputs();
         let is_absent = |name: &str| outputs.iter().all(|output| output.name != name);
         if let Some((name, _)) = self.outputs.iter().find(|(name, _)| is_absent(name)) {
-            let names = Vec::from_iter(outputs.iter().map(|output| output.name.as_str()));
+            let names: Vec<_> = outputs.iter().map(|output| output.name.as_str()).collect();
             return Err(Error::invalid(format!("the graph has no output `{name}`"))
                 .hint(format!("it has {}", names.join(", "))));
         }
+
         for mut output in outputs {
-            if let Some(first) = output.shape.first_mut().filter(|_| self.preprocesses()) {
+            if self.preprocesses()
+                && let Some(first) = output.shape.first_mut()
+            {
                 *first = rows();
             }
             match self.outputs.iter().find(|(name, _)| *name == output.name) {

@@ -1,4 +1,8 @@
-//! Puts a tokenizer before a graph.
+//! Puts a tokenizer before a graph, so that a model of token IDs accepts texts.
+//!
+//! This file only edits the ONNX model. It replaces the inputs of tokens by an input of texts and a
+//! `Tokenize` node, whose attributes hold the tokenizer and its options. That operator tokenizes when the
+//! model runs.
 
 use std::collections::{HashMap, HashSet};
 
@@ -17,7 +21,7 @@ use crate::{
 const INPUTS: [&str; 3] = ["input_ids", "attention_mask", "token_type_ids"];
 /// Operators that exporters put between the token ids and the embedding table.
 const KEEP_IDS: [&str; 6] = ["Cast", "Flatten", "Identity", "Reshape", "Squeeze", "Unsqueeze"];
-/// Operators that exporters put between the weights of that table and the lookup.
+/// Operators that exporters put between the weights of that table and the Gather that reads it.
 const KEEP_ROWS: [&str; 3] = ["Cast", "DequantizeLinear", "Identity"];
 
 /// A tokenizer and its options.
@@ -35,6 +39,7 @@ pub struct Text<'a> {
 }
 
 impl Text<'_> {
+    /// Adds the input of texts and the tokenizer, and feeds the graph's former inputs of tokens from it.
     pub(super) fn embed(&self, editor: &mut Editor) -> Result<()> {
         if !(1..=MAX_TOKENS).contains(&self.max_tokens) {
             let max_tokens = self.max_tokens;
@@ -44,6 +49,7 @@ impl Text<'_> {
             return Err(Error::invalid("the graph has no input `input_ids` for the tokens of [text]")
                 .hint(format!("export it with that name; it has {}", editor.describe_inputs())));
         }
+
         let texts = 1 + usize::from(self.is_pair);
         let mut attributes = vec![
             string("tokenizer", self.tokenizer),
@@ -51,7 +57,10 @@ impl Text<'_> {
             int("max_tokens", self.max_tokens as i64),
             string("prefix", self.prefix),
         ];
-        attributes.extend(table_rows(editor.graph(), INPUTS[0]).map(|rows| int("table_rows", rows)));
+        if let Some(rows) = table_rows(editor.graph(), INPUTS[0]) {
+            attributes.push(int("table_rows", rows));
+        }
+
         let text = editor.add_input(TEXT, element::STRING, vec![rows(), Dim::Fixed(texts)]);
         let tokens: [String; 3] = editor.custom((DOMAIN, TOKENIZE), TEXT, &text, attributes);
         for (name, value) in INPUTS.into_iter().zip(tokens) {
@@ -63,6 +72,7 @@ impl Text<'_> {
     }
 }
 
+/// Checks that an input of tokens accepts a single sequence of any length.
 fn check_shape(input: &Declared) -> Result<()> {
     match input.shape[..] {
         [] | [Dim::Named(_) | Dim::Unknown | Dim::Fixed(1), Dim::Named(_) | Dim::Unknown] => Ok(()),
@@ -71,11 +81,15 @@ fn check_shape(input: &Declared) -> Result<()> {
     }
 }
 
-/// The rows of the smallest constant table that the input `ids` indexes; `None` if none is found.
+/// The number of rows of the smallest constant table that the input `ids` indexes; `None` if none is found.
+/// This is the embedding table, so every token ID must be below that number.
 fn table_rows(graph: &GraphProto, ids: &str) -> Option<i64> {
     let sized = graph.initializer.iter().filter_map(|tensor| Some((&*tensor.name, *tensor.dims.first()?)));
     let mut tables = HashMap::<&str, i64>::from_iter(sized);
     let mut ids = HashSet::from([ids]);
+
+    // Follow both the IDs and the tables through the operators that preserve them, until a Gather joins the
+    // two.
     let mut sizes = Vec::new();
     for node in &graph.node {
         let ([first, rest @ ..], [output, ..]) = (&node.input[..], &node.output[..]) else { continue };
@@ -84,12 +98,15 @@ fn table_rows(graph: &GraphProto, ids: &str) -> Option<i64> {
         if KEEP_IDS.contains(&operator) && ids.contains(first.as_str()) {
             ids.insert(output);
         } else if KEEP_ROWS.contains(&operator) {
-            tables.extend(table.map(|rows| (output.as_str(), rows)));
+            if let Some(rows) = table {
+                tables.insert(output.as_str(), rows);
+            }
         } else if operator == "Gather"
             && rest.first().is_some_and(|indices| ids.contains(indices.as_str()))
             && node.attribute.iter().all(|axis| axis.i == 0)
+            && let Some(rows) = table
         {
-            sizes.extend(table);
+            sizes.push(rows);
         }
     }
     sizes.into_iter().min()

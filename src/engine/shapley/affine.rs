@@ -1,17 +1,20 @@
-//! Affine functions of a row, and their Shapley values.
+//! Affine functions of a row, and their Shapley values: the contribution of each feature to the result.
+//!
+//! The analysis of a linear model builds one [`Affine`] for each of its scores. Features do not interact in
+//! such a function, so the Shapley values have a closed form.
 
 use super::Attribution;
 
 /// `bias + sum of weight x row[element]`, where a row has the elements of all inputs, in the model's order.
 #[derive(Debug)]
 pub struct Affine {
-    /// Elements with their weights. An element may come several times.
+    /// Indices into the row, each with its weight. An index may occur several times.
     terms: Vec<(usize, f64)>,
     bias: f64,
 }
 
 impl Affine {
-    /// One element of the row.
+    /// The function that returns element `at` of the row.
     pub(super) fn element(at: usize) -> Affine {
         Affine { terms: vec![(at, 1.0)], bias: 0.0 }
     }

@@ -1,7 +1,12 @@
-//! Recognises linear models by abstract interpretation: each column of each value is followed as an affine
-//! function of the inputs.
+//! Recognises linear models, so that their predictions can be explained exactly.
 //!
-//! An operator without a rule gives an unknown value, and an output that depends on one has no linear margin.
+//! An exported linear model is a small graph: scalers, a matrix product, and often a sigmoid or softmax. The
+//! Shapley values explain its *margin*, the affine function of the inputs before that final *link* function.
+//!
+//! The margins are found by abstract interpretation. The nodes are visited in order, and each value gets a
+//! [`Form`]: an affine function for each column, and the link applied to it so far. An operator without a
+//! rule gives an unknown value, and an output that depends on one has no linear margin. Throughout this file,
+//! `None` means unknown or over the memory limit.
 
 use std::{cell::Cell, rc::Rc, sync::Arc};
 
@@ -29,6 +34,7 @@ struct Form {
     link: Link,
 }
 
+/// The function that has been applied to the margins of a [`Form`].
 #[derive(Clone, Copy, PartialEq)]
 enum Link {
     Identity,
@@ -44,6 +50,7 @@ pub(super) fn margins(graph: &Graph, options: &Options) -> Option<Vec<Vec<Margin
     if graph.nodes.iter().filter(|node| LINEAR_OPERATORS.contains(&node.op.parts())).count() != 1 {
         return None;
     }
+
     let mut analysis =
         Analysis { graph, forms: vec![None; graph.values.len()], bytes_left: Cell::new(MAX_BYTES) };
     analysis.add_inputs()?;
@@ -51,11 +58,12 @@ pub(super) fn margins(graph: &Graph, options: &Options) -> Option<Vec<Vec<Margin
         // A classifier's first output is its label.
         let at = usize::from(node.op.parts() == (ML, "LinearClassifier"));
         let Some(&Some(output)) = node.outputs.get(at) else { continue };
-        // Arithmetic on integers rounds.
+        // Only floats are followed, because arithmetic on integers rounds and so is not affine.
         if matches!(graph.value(output).kind, Type::Tensor(DType::F32 | DType::F64)) {
             analysis.forms[output.index()] = analysis.apply(node, &Spec::new(graph, node, options));
         }
     }
+
     let forms = graph.outputs.iter().map(|output| analysis.forms[output.value.index()].as_ref());
     let margins = |form: Option<&Form>| {
         let form = form.filter(|form| form.link != Link::RowSum)?;
@@ -67,12 +75,13 @@ pub(super) fn margins(graph: &Graph, options: &Options) -> Option<Vec<Vec<Margin
 
 struct Analysis<'g> {
     graph: &'g Graph,
-    /// By value; none if it is unknown.
+    /// The form of each value, by its index; `None` if it is unknown.
     forms: Vec<Option<Form>>,
     bytes_left: Cell<usize>,
 }
 
 impl Analysis<'_> {
+    /// Gives each input column the form of its own element in the concatenation of all inputs.
     fn add_inputs(&mut self) -> Option<()> {
         let mut first = 0;
         for (value, port) in &self.graph.inputs {
@@ -89,11 +98,14 @@ impl Analysis<'_> {
         Some(())
     }
 
+    /// The form of a node's output, from the forms of its inputs.
     fn apply(&self, node: &Node, spec: &Spec<'_>) -> Option<Form> {
         let input = |at: usize| self.forms[(*node.inputs.get(at)?)?.index()].as_ref();
-        let (Some(x), operator) = (input(0), node.op.parts()) else {
-            return self.with_constant_first(node.op.parts(), &row(spec, 0)?, input(1)?);
+        let operator = node.op.parts();
+        let Some(x) = input(0) else {
+            return self.with_constant_first(operator, &row(spec, 0)?, input(1)?);
         };
+
         let width = x.margins.len();
         let axis = |default| spec.int("axis", default).ok();
         match (operator, x.link) {
@@ -103,7 +115,8 @@ impl Analysis<'_> {
             ((ONNX, "Squeeze"), _) if width == 1 => Some(x.clone()),
             ((ONNX, "Reshape"), _) => {
                 let shape = row(spec, 1)?;
-                (shape == [-1.0, width as f64] || (shape == [-1.0] && width == 1)).then(|| x.clone())
+                let keeps_columns = shape == [-1.0, width as f64] || (shape == [-1.0] && width == 1);
+                keeps_columns.then(|| x.clone())
             }
             ((ONNX, "Gather"), _) if axis(0)? == 1 => self.select(x, spec),
             ((ML, "ArrayFeatureExtractor"), _) => self.select(x, spec),
@@ -111,12 +124,16 @@ impl Analysis<'_> {
                 let parts = (0..node.inputs.len()).map(|at| input(at).filter(|part| part.link == link));
                 self.concat(&parts.collect::<Option<Vec<_>>>()?).map(|form| form.with(link))
             }
+            // These two rules recognise `p / sum(p)`, which normalises one-versus-rest probabilities.
             ((ONNX, "ReduceSum"), Link::Logistic) => {
-                (row(spec, 1)? == [1.0] && spec.flag("keepdims", true).ok()?).then(|| x.with(Link::RowSum))
+                let sums_each_row = row(spec, 1)? == [1.0] && spec.flag("keepdims", true).ok()?;
+                sums_each_row.then(|| x.with(Link::RowSum))
             }
-            ((ONNX, "Div"), Link::Logistic) if width > 1 => input(1)
-                .filter(|sum| sum.link == Link::RowSum && Rc::ptr_eq(&sum.margins, &x.margins))
-                .map(|_| x.with(Link::Positive)),
+            ((ONNX, "Div"), Link::Logistic) if width > 1 => {
+                let divisor = input(1)?;
+                let is_own_sum = divisor.link == Link::RowSum && Rc::ptr_eq(&divisor.margins, &x.margins);
+                is_own_sum.then(|| x.with(Link::Positive))
+            }
             ((ML, "Normalizer"), Link::Logistic | Link::Positive) if width > 1 => {
                 (spec.text("norm", "MAX").ok()? == "L1").then(|| x.with(Link::Positive))
             }
@@ -126,7 +143,7 @@ impl Analysis<'_> {
         }
     }
 
-    /// The operators that apply only before the link.
+    /// The rules for operators whose input `x` must still be affine, with no link applied.
     fn of_affine(&self, x: &Form, spec: &Spec<'_>) -> Option<Form> {
         let mapped = |values: Vec<f64>, map: fn(f64) -> f64| values.into_iter().map(map).collect::<Vec<_>>();
         match spec.op().parts() {
@@ -146,6 +163,7 @@ impl Analysis<'_> {
         }
     }
 
+    /// The rules for `constant + x`, `constant - x` and `constant * x`.
     fn with_constant_first(&self, operator: (&str, &str), constant: &[f64], x: &Form) -> Option<Form> {
         match (operator, x.link) {
             ((ONNX, "Add"), Link::Identity) => self.scale(x, &[1.0], constant),
@@ -164,6 +182,7 @@ impl Analysis<'_> {
             "Sigmoid" => Link::Logistic,
             _ => return None,
         };
+
         let factor = |name| spec.float(name, 1.0).ok().map(f64::from);
         let alpha = factor("alpha")?;
         let beta = factor("beta")?;
@@ -177,6 +196,7 @@ impl Analysis<'_> {
     fn linear_model(&self, x: &Form, spec: &Spec<'_>) -> Option<Form> {
         let product = self.project(x, &floats(spec, "coefficients", 0.0)?, true)?;
         let scores = self.scale(&product, &[1.0], &floats(spec, "intercepts", 0.0)?)?;
+
         match (scores.margins.len(), spec.text("post_transform", "NONE").ok()?) {
             (1, _) if spec.op().name == "LinearRegressor" => Some(scores),
             (1, "LOGISTIC") => {
@@ -189,8 +209,8 @@ impl Analysis<'_> {
         }
     }
 
-    /// Of two classes, the margin is the log-odds: the difference of the logits. One logit alone can rise
-    /// while its probability falls.
+    /// Applies softmax. With two classes, the margin is the log-odds: the difference of the logits. One logit
+    /// alone can rise while its probability falls.
     fn softmax(&self, x: &Form) -> Option<Form> {
         if x.margins.len() != 2 {
             return Some(x.with(Link::Positive));
@@ -206,9 +226,9 @@ impl Analysis<'_> {
     /// `x * factors + offsets`. Both have one value, or one for each column.
     fn scale(&self, x: &Form, factors: &[f64], offsets: &[f64]) -> Option<Form> {
         let width = x.margins.len();
-        let of =
+        let of_column =
             |values: &[f64], at: usize| [1, width].contains(&values.len()).then(|| values[at % values.len()]);
-        self.form(width, |at| self.sum([(&x.margins[at], of(factors, at)?)], of(offsets, at)?))
+        self.form(width, |at| self.sum([(&x.margins[at], of_column(factors, at)?)], of_column(offsets, at)?))
     }
 
     /// The product with row-major `[columns, targets]` weights, or with their transpose.
@@ -224,7 +244,12 @@ impl Analysis<'_> {
 
     /// The columns that the second input lists.
     fn select(&self, x: &Form, spec: &Spec<'_>) -> Option<Form> {
-        let indices = row(spec, 1).filter(|_| spec.constant(1).is_some_and(|it| it.shape.len() < 2))?;
+        let indices = row(spec, 1)?;
+        if spec.constant(1)?.shape.len() >= 2 {
+            return None;
+        }
+
+        // A negative index counts from the end.
         let column =
             |at: usize| x.margins.get(indices[at].rem_euclid(x.margins.len() as f64) as usize).cloned();
         Some(self.form(indices.len(), column)?.with(x.link))
@@ -235,11 +260,13 @@ impl Analysis<'_> {
         self.form(parts.iter().map(|part| part.margins.len()).sum(), |_| margins.next().cloned())
     }
 
+    /// Builds a form without a link, from the margin that `column` returns for each index.
     fn form(&self, width: usize, column: impl FnMut(usize) -> Option<Arc<Affine>>) -> Option<Form> {
         self.charge(width.checked_mul(COLUMN_BYTES)?)?;
         Some(Form { margins: (0..width).map(column).collect::<Option<_>>()?, link: Link::Identity })
     }
 
+    /// `bias` plus the sum of the parts, each multiplied by its factor.
     fn sum<'a>(
         &self,
         parts: impl IntoIterator<Item = (&'a Arc<Affine>, f64)>,
@@ -253,8 +280,11 @@ impl Analysis<'_> {
         Some(Arc::new(sum))
     }
 
+    /// Charges an allocation against [`MAX_BYTES`]; `None` if it does not fit.
     fn charge(&self, bytes: usize) -> Option<()> {
-        self.bytes_left.get().checked_sub(bytes).map(|left| self.bytes_left.set(left))
+        let left = self.bytes_left.get().checked_sub(bytes)?;
+        self.bytes_left.set(left);
+        Some(())
     }
 }
 
@@ -273,9 +303,13 @@ fn constant(spec: &Spec<'_>, input: usize) -> Option<Vec<f64>> {
 
 /// A constant input that is the same for all rows.
 fn row(spec: &Spec<'_>, input: usize) -> Option<Vec<f64>> {
-    matches!(spec.constant(input)?.shape[..], [] | [_] | [1, _]).then(|| constant(spec, input))?
+    match spec.constant(input)?.shape[..] {
+        [] | [_] | [1, _] => constant(spec, input),
+        _ => None,
+    }
 }
 
+/// The attribute `name` as a list; `[default]` if it is absent or empty.
 fn floats(spec: &Spec<'_>, name: &str, default: f64) -> Option<Vec<f64>> {
     Some(match spec.floats(name).ok()? {
         None | Some([]) => vec![default],

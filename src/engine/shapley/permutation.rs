@@ -43,13 +43,18 @@ pub fn estimate<E>(
 ) -> Result<Attribution, E> {
     let mut base = 0.0;
     let mut contributions = vec![0.0; features];
-    let mut ranks = Vec::from_iter(0..features);
+    let mut ranks: Vec<usize> = (0..features).collect();
     let mut state = 0;
+
     for reference in 0..references {
         shuffle(&mut ranks, &mut state);
         let ranks = &ranks[..];
         let walk = |is_reverse| (0..=features).map(move |cut| Coalition { ranks, cut, is_reverse });
-        let outputs = evaluate(reference, &Vec::from_iter(walk(false).chain(walk(true))))?;
+        let coalitions: Vec<_> = walk(false).chain(walk(true)).collect();
+        let outputs = evaluate(reference, &coalitions)?;
+
+        // The forward walk starts at the reference row, and a feature joins between the cuts `rank` and
+        // `rank + 1`. On the reverse walk it leaves between the same cuts.
         let (forward, reverse) = outputs.split_at(features + 1);
         base += forward[0] / references as f64;
         for (contribution, &rank) in contributions.iter_mut().zip(ranks) {
@@ -60,8 +65,8 @@ pub fn estimate<E>(
     Ok(Attribution { base, contributions })
 }
 
-/// Fisher-Yates shuffle by the linear congruential generator of Knuth's MMIX. A library's sequence could
-/// change with its version.
+/// Fisher-Yates shuffle by the linear congruential generator of Knuth's MMIX. It is written out here because
+/// a library's sequence could change with its version, and with it the estimates.
 fn shuffle(items: &mut [usize], state: &mut u64) {
     for last in (1..items.len()).rev() {
         *state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);

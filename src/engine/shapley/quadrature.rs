@@ -1,4 +1,8 @@
 //! Gauss-Legendre quadrature on `[0, 1]`: `n` points integrate polynomials of a degree below `2n` exactly.
+//!
+//! A *rule* is a list of points with weights, and the integral is the weighted sum of the polynomial's values
+//! at those points. TreeSHAP uses this to integrate one polynomial for each feature. Rules come in whole SIMD
+//! blocks, and each is computed on first use and cached.
 
 use std::{array, f64::consts::PI, sync::OnceLock};
 
@@ -22,6 +26,7 @@ pub(super) struct Block {
 pub(super) fn rule(coefficients: usize) -> Option<&'static [Block]> {
     const COUNT: usize = MAX_COEFFICIENTS / (2 * LANES) + 1;
     static RULES: [OnceLock<Vec<Block>>; COUNT] = [const { OnceLock::new() }; COUNT];
+
     let blocks = coefficients.div_ceil(2 * LANES);
     let block = |at: usize| {
         let pairs: [_; LANES] = array::from_fn(|lane| point(at * LANES + lane, blocks * LANES));
@@ -38,7 +43,9 @@ fn point(at: usize, count: usize) -> (f64, f64) {
         let (value, slope) = legendre(count, x);
         x -= value / slope;
     }
+
     let (_, slope) = legendre(count, x);
+    // Map the point and its weight from `[-1, 1]` to `[0, 1]`.
     ((1.0 - x) / 2.0, 1.0 / ((1.0 - x * x) * slope * slope))
 }
 
@@ -47,7 +54,9 @@ fn legendre(degree: usize, x: f64) -> (f64, f64) {
     let mut value = 1.0;
     let mut lower = 0.0;
     for n in (1..=degree).map(|n| n as f64) {
-        (value, lower) = (((2.0 * n - 1.0) * x * value - (n - 1.0) * lower) / n, value);
+        let next = ((2.0 * n - 1.0) * x * value - (n - 1.0) * lower) / n;
+        lower = value;
+        value = next;
     }
     (value, degree as f64 * (x * value - lower) / (x * x - 1.0))
 }

@@ -1,5 +1,9 @@
 //! Path-dependent TreeSHAP for one tree, in `O(leaves x depth)`.
 //!
+//! It computes each feature's Shapley value, its contribution to the tree's result for one row. A feature
+//! that is left out takes both branches of a split, in proportion to their *covers*: the amounts of training
+//! data that reached them.
+//!
 //! On the path to a leaf of value `v`, let `z[j]` be the share of the training data that passes the splits on
 //! feature `j`, and `o[j]` 1 if the row passes them, else 0. With the factors
 //! `f[j](t) = z[j] + (o[j] - z[j]) t`, the leaf adds to the Shapley value of `i`
@@ -30,11 +34,13 @@ use crate::{
 pub(super) struct ShapTree {
     splits: Vec<Split>,
     sets: Vec<Set>,
+    /// The quadrature points and weights, enough for the path with the most distinct features.
     rule: &'static [Block],
     /// The mean of the leaves, weighted by their covers.
     pub(super) mean: f64,
 }
 
+/// An inner node, with all that the two passes need and that does not depend on the row.
 #[derive(Debug)]
 struct Split {
     node: Node,
@@ -85,6 +91,7 @@ impl ShapTree {
     pub(super) fn new(tree: &Tree, scale: f64) -> Option<ShapTree> {
         let edges: usize = tree.sets.iter().map(|set| size_of_val(&set.edges[..])).sum();
         budget::hold(tree.nodes.len() / 2 * size_of::<Split>() + edges).ok()?;
+
         let index = tree.root as usize;
         let mut placed =
             vec![Placed { index, parent: None, feature: None, share: 1.0, probability: 1.0, features: 0 }];
@@ -92,6 +99,8 @@ impl ShapTree {
         let mut is_reached = vec![false; tree.nodes.len()];
         let mut mean = 0.0;
         let mut slot = 0;
+
+        // `placed` is the queue of a breadth-first walk, so a node's index in it is its slot.
         while let Some(&Placed { index, probability, .. }) = placed.get(slot) {
             if mem::replace(is_reached.get_mut(index)?, true) {
                 return None;
@@ -111,6 +120,7 @@ impl ShapTree {
             }
             slot += 1;
         }
+
         let rule = quadrature::rule(placed.iter().map(|node| node.features).max()?)?;
         Some(ShapTree { splits, sets: tree.sets.clone(), rule, mean })
     }
@@ -120,7 +130,7 @@ impl ShapTree {
         2 * self.splits.len() + 1
     }
 
-    /// Adds the terms of each feature's integral to `integrals`.
+    /// Adds the terms of each feature's integral to `integrals`. `slots` is scratch space.
     #[inline(always)]
     pub(super) fn add(&self, row: &[f64], slots: &mut [Slot], integrals: &mut [Lanes]) {
         for block in self.rule {
@@ -129,12 +139,14 @@ impl ShapTree {
         }
     }
 
+    /// The pass down the tree: computes each node's product of factors at the points of `block`.
     #[inline(always)]
     fn descend(&self, row: &[f64], block: &Block, slots: &mut [Slot]) {
         slots[0] = Slot { product: block.weights, inverse: [1.0; _], passes: 1.0, slope: 0.0 };
         for (at, split) in self.splits.iter().enumerate() {
             let own = &slots[split.slot as usize];
             let previous = &slots[split.previous as usize];
+            // A feature has one factor on a path, so divide out that of the previous edge on this feature.
             let others: Lanes = from_fn(|lane| own.product[lane] * previous.inverse[lane]);
             let holds = split.node.holds(row[split.feature as usize], &self.sets);
             let first = previous.passes * f64::from(u8::from(holds));
@@ -151,6 +163,7 @@ impl ShapTree {
         }
     }
 
+    /// The pass up the tree: sums the products over the leaves, and credits each edge to its feature.
     #[inline(always)]
     fn ascend(&self, slots: &mut [Slot], integrals: &mut [Lanes]) {
         for (at, split) in self.splits.iter().enumerate().rev() {
@@ -176,12 +189,16 @@ impl Split {
         let mut path = successors(Some(slot), |at| placed[*at].parent);
         budget::work(path.clone().count()).ok()?;
         let previous = path.find(|at| placed[*at].feature == Some(feature)).unwrap_or(0);
+
         let node = tree.nodes[own.index];
         let mut shares = [placed[previous].share; 2];
         for (child, share) in node.children()?.into_iter().zip(&mut shares) {
             let ratio = tree.covers.get(child as usize)? / tree.covers.get(own.index)?;
+            if !ratio.is_finite() || ratio < 0.0 {
+                return None;
+            }
             // Rounding may give a child more than its parent has.
-            let ratio = (ratio.is_finite() && ratio >= 0.0).then(|| ratio.min(1.0))?;
+            let ratio = ratio.min(1.0);
             *share *= ratio;
             placed.push(Placed {
                 index: child as usize,

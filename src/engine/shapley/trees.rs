@@ -1,4 +1,9 @@
-//! TreeSHAP for the ensemble of an XGBoost or LightGBM file.
+//! TreeSHAP for the ensemble of an XGBoost or LightGBM file: the exact contribution of each feature to the
+//! *margin*, the sum of the trees before a link function such as the sigmoid.
+//!
+//! Shapley values are additive, so those of the ensemble are the sums of those of its trees, which
+//! [`ShapTree`] computes. A model with several *targets*, such as one for each class, has separate trees for
+//! each. A node's *cover* is the amount of training data that reached it.
 
 use std::sync::Arc;
 
@@ -25,12 +30,14 @@ pub struct TreeShap {
 }
 
 impl TreeShap {
-    /// One for each target of an ensemble that sums its trees, times `scale`. Each tree has one target.
+    /// Prepares one explainer for each target of an ensemble whose margin is the sum of its trees times
+    /// `scale`. Each tree must have one target. `None` if a tree cannot be explained.
     pub(super) fn of_targets(ensemble: &Ensemble, scale: f64) -> Option<Vec<TreeShap>> {
         let base = |target| scale * ensemble.base.get(target).unwrap_or(&0.0);
         let mut targets: Vec<_> = (0..ensemble.targets)
             .map(|target: usize| TreeShap { trees: Vec::new(), base: base(target) })
             .collect();
+
         for tree in &ensemble.trees {
             let target = targets.get_mut(tree.weights.first()?.target as usize)?;
             let tree = ShapTree::new(tree, scale)?;
@@ -51,6 +58,7 @@ impl TreeShap {
         vectorized!(for tree in &self.trees {
             tree.add(row, &mut slots, &mut integrals);
         });
+
         Attribution {
             base: self.base,
             contributions: integrals.iter().map(|terms| terms.iter().sum()).collect(),
@@ -67,6 +75,7 @@ pub(super) fn margins(graph: &Graph, options: &Options) -> Option<Vec<Margin>> {
         let spec = Spec::new(graph, node, options);
         match node.op.parts() {
             TREES => ensemble = spec.ensemble("ensemble").ok(),
+            // A model that averages its trees divides their sum by a constant.
             ("ai.onnx", "Div") if ensemble.is_some() => {
                 scale /= to_f64(spec.constant(1)?.view()).ok()?.first()?
             }
@@ -74,5 +83,6 @@ pub(super) fn margins(graph: &Graph, options: &Options) -> Option<Vec<Margin>> {
             _ => return None,
         }
     }
+
     Some(TreeShap::of_targets(ensemble?, scale)?.into_iter().map(Arc::new).map(Margin::Trees).collect())
 }

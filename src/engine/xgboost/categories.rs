@@ -1,4 +1,9 @@
-//! The data frame categories that a model's category codes stand for: `CatContainer` in XGBoost's source.
+//! Reads the data frame categories that a model's category codes stand for: `CatContainer` in XGBoost's
+//! source.
+//!
+//! The trees test integer codes, so a value such as `"Oslo"` must be mapped to its index in the list of
+//! categories used in training. The file stores that list for each column, as integers or as concatenated
+//! strings with their offsets.
 
 use embergrid_types::{Categories, CategoryValues, TruncatedText};
 
@@ -24,14 +29,17 @@ fn of_column(encoding: Encoding) -> Result<Option<Categories>, Error> {
     Ok((!values.is_empty()).then_some(Categories { values, unseen_is_missing: false, alternatives }))
 }
 
-/// Decodes string categories with `offsets` as byte offsets and, unless all are ASCII, also as character
-/// offsets. The file stores bytes as signed integers.
+/// Decodes string categories; `None` if an offset is out of range. The file stores bytes as signed integers.
+///
+/// The first result takes `offsets` as byte offsets. The second, the alternatives, takes them as character
+/// offsets, and is empty if all strings are ASCII, where the two agree.
 ///
 /// For a pandas frame, XGBoost 3.2 counts characters and then keeps only that many bytes, so the end of the
 /// list is lost. Nothing in the file distinguishes the two interpretations.
 fn texts(offsets: &[i64], bytes: &[i64]) -> Option<(CategoryValues, Vec<TruncatedText>)> {
     let bytes: Vec<u8> = bytes.iter().map(|byte| *byte as u8).collect();
     let mut characters = bytes.utf8_chunks().next().map_or("", |chunk| chunk.valid()).chars();
+
     let mut texts = Vec::new();
     let mut alternatives = Vec::new();
     for ends in offsets.windows(2) {
@@ -40,6 +48,7 @@ fn texts(offsets: &[i64], bytes: &[i64]) -> Option<(CategoryValues, Vec<Truncate
         let prefix: String = characters.by_ref().take(text.len()).collect();
         alternatives.push(TruncatedText { lost: text.len() - prefix.chars().count(), prefix });
     }
+
     Some((CategoryValues::Texts(texts), if bytes.is_ascii() { Vec::new() } else { alternatives }))
 }
 

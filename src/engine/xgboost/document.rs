@@ -1,5 +1,8 @@
-//! The schema of a model file, for both JSON and UBJSON. It lists every key that XGBoost has ever written,
-//! even ignored ones: unknown keys are errors, since they might change the meaning of the others.
+//! The schema of an XGBoost model file as serde types, for both JSON and UBJSON. Fields have XGBoost's names.
+//!
+//! It lists every key that XGBoost has ever written, even ignored ones, whose fields start with `_`: unknown
+//! keys are errors, since they might change the meaning of the others. The numbers are interpreted and
+//! checked later, in [`ensemble`](super::ensemble).
 
 use std::fmt;
 
@@ -133,7 +136,7 @@ pub(super) struct Tree {
     /// The thresholds of splits, the values of leaves.
     pub(super) split_conditions: Vec<Number>,
     pub(super) default_left: Vec<Flag>,
-    /// The covers.
+    /// The cover of each node: the amount of training data that reached it.
     #[serde(default)]
     pub(super) sum_hessian: Vec<Number>,
     /// 1 for categorical splits.
@@ -162,7 +165,7 @@ pub(super) struct Tree {
 
 #[derive(Deserialize)]
 pub(super) struct TreeParameters {
-    /// Above 1 where a leaf has a value for each target.
+    /// A number as a string, which is above 1 if each leaf has a value for each target.
     pub(super) size_leaf_vector: String,
 }
 
@@ -208,6 +211,7 @@ impl Visitor<'_> for NumberVisitor {
 /// between two `f32`s could round to the wrong one, so it is printed and parsed again as `f32`. Among the
 /// shortest decimals of all `f32`s this affects only one: 7.038531e-26.
 fn narrow(number: f64) -> f32 {
+    // These are the 29 bits of the mantissa that `f32` lacks. At a halfway point only the highest is set.
     const LOST: u64 = (1 << 29) - 1;
     if number.to_bits() & LOST == 1 << 28 {
         return number.to_string().parse().unwrap_or(number as f32);

@@ -1,4 +1,9 @@
-//! Converts a document to an ensemble, interpreting its numbers according to booster, objective and version.
+//! Converts a parsed XGBoost file to the engine's tree ensemble.
+//!
+//! For each *target*, such as a class, the model adds the leaves of its trees to a base value. That sum is
+//! the *margin*, and the objective's link function turns it into the prediction. The meaning of the file's
+//! numbers depends on the booster, the objective and the XGBoost version, so any combination that is not
+//! understood is refused instead of being scored wrongly.
 
 use super::{
     super::{
@@ -22,19 +27,23 @@ pub(super) fn boosted(document: Document) -> Result<Boosted, Error> {
     let name = learner.objective.name;
     let parts = [format!("xgboost:{}", booster.name), format!("xgboost:{name}")];
     let targets = Targets::read(&learner.learner_model_param)?;
+
     let refused = refusals(version, &booster, &name, targets.outputs);
     let objective = match Objective::find(&name) {
         Some(objective) if refused.is_empty() => objective,
         _ => return Err(unsupported(&refused)),
     };
+
     let (mut model, weights) = trees(booster)?;
     let base =
         base(&learner.learner_model_param, objective, version, targets.outputs, model.trees.is_empty())?;
+
     let names = learner.feature_names;
     if !names.is_empty() && names.len() != targets.columns {
         let reason = format!("expected {} names, got {}", targets.columns, names.len());
         return Err(Error::invalid("`feature_names`", reason));
     }
+
     let used = used_trees(&learner.attributes, &model, targets.outputs);
     let categories = categories::read(std::mem::take(&mut model.cats.enc), targets.columns)?;
     Ok(Boosted {
@@ -63,18 +72,21 @@ impl Targets {
         if columns == 0 {
             return Err(Error::invalid("`num_feature`", "expected at least 1, got 0"));
         }
+
         let classes = whole("num_class", &parameters.num_class)?;
         let targets = parameters.num_target.as_deref().map_or(Ok(1), |text| whole("num_target", text))?;
         if classes > 1 && targets > 1 {
             let reason = format!("expected 1 for a model with {classes} classes, got {targets}");
             return Err(Error::invalid("`num_target`", reason));
         }
+
         let outputs = classes.max(targets).max(1);
         Error::limit("the number of classes or targets", outputs, forest::Limits::default().targets)?;
         Ok(Targets { columns, outputs })
     }
 }
 
+/// Parses the parameter `key`, an unsigned integer that the file stores as a string.
 fn whole(key: &str, text: &str) -> Result<usize, Error> {
     let number: Option<u32> = text.parse().ok();
     let number = number.ok_or_else(|| {
@@ -97,12 +109,14 @@ fn refusals(
     if !["gbtree", "dart"].contains(&booster.name.as_str()) {
         refused.push((booster.name.clone(), "only the boosters `gbtree` and `dart` are supported"));
     }
+
     let model = booster.gbtree.as_ref().map_or(&booster.model, |gbtree| &gbtree.model);
     let scalar = |size: &str| size == "0" || size == "1";
     let mut trees = model.iter().flat_map(|model| &model.trees);
     if trees.any(|tree| !scalar(&tree.tree_param.size_leaf_vector)) {
         refused.push(("multi_output_tree".to_owned(), "leaves with more than one value"));
     }
+
     match objective {
         "binary:logitraw" if version < (1, 3) => {
             refused.push((objective.to_owned(), "before version 1.3 its base score was a probability"));
@@ -125,7 +139,8 @@ fn unsupported(refused: &[(String, &str)]) -> Error {
     }
 }
 
-/// The trees of a booster, and the weight of each if they have weights.
+/// The trees of a booster, and the weight of each if they have weights. The weights may be stored at any of
+/// three levels, and the outermost wins.
 fn trees(booster: Booster) -> Result<(Model, Option<Vec<Number>>), Error> {
     let dart = booster.name == "dart";
     let (outer, inner) = match booster.gbtree {
@@ -133,6 +148,7 @@ fn trees(booster: Booster) -> Result<(Model, Option<Vec<Number>>), Error> {
         None => (None, booster),
     };
     let Some(mut model) = inner.model else { return Err(unreadable("its booster has no model")) };
+
     let weights = outer.or(inner.weight_drop).or(model.weight_drop.take());
     if dart && weights.is_none() {
         return Err(Error::invalid("`weight_drop`", "it is missing, but the booster `dart` requires it"));
@@ -160,6 +176,7 @@ fn base(
             scores.len()
         )));
     }
+
     // Since 3.1, a base score that should have been estimated, in a model that was never trained, is already
     // a margin.
     let estimated = parameters.boost_from_average.as_deref().is_some_and(|flag| flag != "0");
@@ -169,6 +186,8 @@ fn base(
     if margins.iter().any(|margin| !margin.is_finite()) {
         return Err(invalid(format!("`{text}` is out of range for the objective")));
     }
+
+    // A single base score applies to all targets.
     if let [margin] = margins[..] {
         margins.resize(outputs, margin);
     }
@@ -179,13 +198,23 @@ fn base(
 /// to its best iteration; a `Booster` uses all.
 fn used_trees(attributes: &Attributes, model: &Model, outputs: usize) -> usize {
     let count = model.trees.len();
-    let best = attributes.best_iteration.as_ref().filter(|_| attributes.scikit_learn.is_some());
+    if attributes.scikit_learn.is_none() {
+        return count;
+    }
+    let best = attributes.best_iteration.as_ref();
     let Some(iterations) = best.and_then(|best| best.parse::<usize>().ok()?.checked_add(1)) else {
         return count;
     };
+
+    if let Some(end) = model.iteration_indptr.get(iterations)
+        && let Ok(end) = usize::try_from(*end)
+    {
+        return end.min(count);
+    }
+
+    // Without that index, each iteration has `num_parallel_tree` trees for each output.
     let parallel = model.gbtree_model_param.num_parallel_tree.as_ref().and_then(|text| text.parse().ok());
-    let end = model.iteration_indptr.get(iterations).and_then(|end| usize::try_from(*end).ok());
-    end.unwrap_or_else(|| iterations.saturating_mul(parallel.unwrap_or(1)).saturating_mul(outputs)).min(count)
+    iterations.saturating_mul(parallel.unwrap_or(1)).saturating_mul(outputs).min(count)
 }
 
 /// Converts the first `used` trees.
@@ -205,6 +234,7 @@ fn ensemble(
             return Err(Error::invalid(format!("`{list}`"), reason));
         }
     }
+
     let mut trees = Vec::with_capacity(count);
     for (index, (tree, &target)) in model.trees.iter().zip(&model.tree_info).enumerate().take(used) {
         let place = format!("tree {index}");
@@ -215,6 +245,7 @@ fn ensemble(
             let reason = format!("expected a target below {} in `tree_info`, got {target}", targets.outputs);
             return Err(Error::invalid(place, reason));
         }
+
         let weight = weights.and_then(|weights| weights.get(index)).map_or(1.0, |weight| weight.0);
         trees.push(tree.lower(target, weight, targets.columns, &place)?);
     }

@@ -1,4 +1,8 @@
-//! The JSON format. XGBoost extends JSON with the literals `NaN`, `Infinity` and `-Infinity`.
+//! Parses an XGBoost model file in JSON.
+//!
+//! XGBoost extends JSON with the literals `NaN`, `Infinity` and `-Infinity`, which `serde_json` rejects. A
+//! first pass over the bytes replaces them by strings, which the schema's number type converts back. The file
+//! is untrusted, so the same pass checks its nesting and its numbers of strings and values.
 
 use std::borrow::Cow;
 
@@ -41,7 +45,9 @@ fn plain<'a>(bytes: &'a [u8], limits: &Limits) -> Result<Cow<'a, [u8]>, Error> {
     let mut values = 0;
     let mut strings = 0;
     let mut at = 0;
+
     while let Some(rest) = bytes.get(at..).filter(|rest| !rest.is_empty()) {
+        // Each arm yields the number of bytes that it has consumed.
         at += match rest[0] {
             b'"' => {
                 strings += 1;
@@ -75,6 +81,7 @@ fn plain<'a>(bytes: &'a [u8], limits: &Limits) -> Result<Cow<'a, [u8]>, Error> {
             },
         };
     }
+
     budget::hold(values * VALUE).map_err(unreadable)?;
     Ok(text)
 }

@@ -25,6 +25,7 @@ use super::{Decoded, Error, Format, Limits};
 /// Reads a file.
 pub(super) fn decode(bytes: &[u8], limits: &Limits) -> Result<Decoded, Error> {
     Error::limit("the file's length in bytes", bytes.len(), limits.bytes)?;
+
     let document = match bytes.trim_ascii_start() {
         [] => return Err(unreadable("the file is empty")),
         _ if is_ubjson(bytes) => ubj::read(bytes, limits)?,

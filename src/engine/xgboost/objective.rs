@@ -1,5 +1,8 @@
-//! The effect of each objective on predictions: its link function, and the conversion of the base score to a
-//! margin.
+//! The effect of each XGBoost objective, the loss that a model was trained with, on its predictions.
+//!
+//! A model adds the leaves of its trees to a base value, which gives the *margin*. The objective determines
+//! the *link* function that turns the margin into a prediction. The file stores the base score as a
+//! prediction, so the objective also determines how to convert it back to a margin.
 
 use super::super::operators::Link;
 
@@ -65,7 +68,8 @@ impl Objective {
             Base::Exponential => score.ln(),
             Base::Probability if !(0.0..=1.0).contains(&score) => f32::NAN,
             Base::Probability => {
-                // Since 3.2 labels may be all of one class.
+                // Since 3.2 the labels may be all of one class, which gives a score of 0 or 1. Clamping keeps
+                // its logit finite.
                 let least = if version < (3, 2) { 0.0 } else { 1e-6 };
                 -(1.0 / score.clamp(least, 1.0 - least) - 1.0).ln()
             }

@@ -236,7 +236,8 @@ fn a_file_that_contradicts_itself_is_refused() {
     assert_eq!(tree("left_children", json!([0, -1, -1])), trees("tree 0: node 0 is its own ancestor"));
     let mut cycle = squared();
     let nodes = &mut cycle["learner"]["gradient_booster"]["model"]["trees"][0];
-    (nodes["left_children"], nodes["right_children"]) = (json!([1, 2, -1]), json!([2, 0, -1]));
+    nodes["left_children"] = json!([1, 2, -1]);
+    nodes["right_children"] = json!([2, 0, -1]);
     assert_eq!(refusal(&cycle), trees("tree 0: node 0 is its own ancestor"));
     let absent = tree("right_children", json!([7, -1, -1]));
     assert_eq!(absent, trees("tree 0: node 7 doesn't exist (the tree has 3)"));

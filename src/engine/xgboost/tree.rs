@@ -1,4 +1,9 @@
-//! Converts one tree from XGBoost's per-node arrays to nodes.
+//! Converts one tree from XGBoost's per-node arrays to the nodes of the engine's forest.
+//!
+//! Nodes keep their indices. A numerical split goes left if `feature < threshold`, and a categorical split
+//! goes right if the feature is in its set of categories. The file is untrusted, so the lengths of the
+//! arrays, the feature indices and the category ranges are checked here. Cycles and children that do not
+//! exist are detected later, when the ensemble is compiled.
 
 use std::collections::HashMap;
 
@@ -25,10 +30,13 @@ impl Tree {
         place: &str,
     ) -> Result<forest::Tree, Error> {
         self.check(place)?;
+
         let sets = self.sets(place)?;
+        // `numbers` maps the index of a categorical split to that of its set.
         let numbers: HashMap<i64, u32> = self.categories_nodes.iter().copied().zip(0..).collect();
         let covers = self.sum_hessian.iter().map(|cover| cover.0.into()).collect();
         let mut tree = forest::Tree { sets, covers, ..forest::Tree::default() };
+
         for (index, &left) in self.left_children.iter().enumerate() {
             let invalid = |reason: String| Error::invalid(format!("{place}, node {index}"), reason);
             if left == NONE {
@@ -37,6 +45,7 @@ impl Tree {
                 tree.weights.push(Weight { target, value });
                 continue;
             }
+
             let child =
                 |node: i32| u32::try_from(node).map_err(|_| invalid(format!("invalid child index {node}")));
             let left = child(left)?;
@@ -47,6 +56,7 @@ impl Tree {
                     format!("expected a feature index below {columns}, got {}", self.split_indices[index]);
                 return Err(invalid(reason));
             };
+
             let missing_left = self.default_left[index].0;
             tree.nodes.push(match self.split_type.get(index) {
                 None | Some(0) => Node::Split {
@@ -57,6 +67,7 @@ impl Tree {
                     on_false: right,
                     missing_true: missing_left,
                 },
+                // Members of the set go right, so the children are swapped.
                 Some(1) => Node::Member {
                     feature,
                     set: *numbers.get(&(index as i64)).ok_or_else(|| {
@@ -100,10 +111,13 @@ impl Tree {
             let begins = begins.len();
             let sizes = sizes.len();
             return Err(invalid(format!(
-                "expected {} entries in `categories_segments` and `categories_sizes`, got {begins} and {sizes}",
+                "expected {} entries in `categories_segments` and `categories_sizes`, got {begins} and \
+                 {sizes}",
                 nodes.len()
             )));
         }
+
+        // Segments may overlap, so without this check a small file could expand to many large sets.
         let total =
             sizes.iter().try_fold(0_usize, |total, &size| total.checked_add(usize::try_from(size).ok()?));
         if total.is_none_or(|total| total > self.categories.len()) {
@@ -113,10 +127,15 @@ impl Tree {
             );
             return Err(invalid(reason));
         }
+
         let mut sets = Vec::with_capacity(nodes.len());
         for (&begin, &size) in begins.iter().zip(sizes) {
-            let range = usize::try_from(begin).ok().zip(usize::try_from(size).ok());
-            let range = range.and_then(|(begin, size)| self.categories.get(begin..begin.checked_add(size)?));
+            let range = match (usize::try_from(begin), usize::try_from(size)) {
+                (Ok(begin), Ok(size)) => {
+                    begin.checked_add(size).and_then(|end| self.categories.get(begin..end))
+                }
+                _ => None,
+            };
             let Some(range) = range else {
                 return Err(invalid(format!(
                     "the segment of length {size} at {begin} is outside `categories`"
@@ -125,6 +144,7 @@ impl Tree {
             if let Some(category) = range.iter().find(|category| **category < 0) {
                 return Err(invalid(format!("category {category} is negative")));
             }
+
             let mut categories: Vec<i64> = range.to_vec();
             categories.sort_unstable();
             categories.dedup();

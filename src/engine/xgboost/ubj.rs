@@ -1,5 +1,11 @@
-//! The UBJSON format: each value is a type marker and a payload, with numbers in big-endian order. Reads the
-//! subset of draft 12 that XGBoost writes: no counted objects, high-precision numbers or no-op padding.
+//! A serde deserializer for UBJSON, the binary JSON in which XGBoost saves models.
+//!
+//! Each value is a type marker and a payload, with numbers in big-endian order. An array may start with `$`
+//! and a type for all its elements, and with `#` and their count; a counted array has no closing `]`. This
+//! reads the subset of draft 12 that XGBoost writes: no counted objects, high-precision numbers or no-op
+//! padding.
+//!
+//! The file is untrusted, so nesting, strings and values are counted against the limits while it is read.
 
 use std::fmt;
 
@@ -72,8 +78,10 @@ impl<'de> Reader<'de> {
     }
 
     fn expect(&mut self, marker: u8) -> Result<(), Fault> {
+        if self.skip(marker) {
+            return Ok(());
+        }
         match self.peek() {
-            _ if self.skip(marker) => Ok(()),
             Some(other) => {
                 let [expected, other] = [marker, other].map(|byte| byte.escape_ascii());
                 Err(Fault(format!("expected `{expected}`, got `{other}`")))
@@ -111,6 +119,7 @@ impl<'de> Reader<'de> {
         self.strings += 1;
         within("the number of strings", self.strings, self.limits.texts)?;
         within("the length of a string in bytes", length, self.limits.text)?;
+
         let Some((text, _)) = self.rest().split_at_checked(length) else {
             return Err(Fault(format!("a string of {length} bytes exceeds the rest of the file")));
         };
@@ -140,6 +149,7 @@ impl<'de> Reader<'de> {
         } else if !self.skip(b'#') {
             return Ok((None, None));
         }
+
         let count = self.length()?;
         if count.checked_mul(size).is_none_or(|bytes| bytes > self.rest().len()) {
             let left = self.rest().len();
@@ -151,6 +161,7 @@ impl<'de> Reader<'de> {
         Ok((marker, Some(count)))
     }
 
+    /// Counts one array element against the limit and the memory budget.
     fn count(&mut self) -> Result<(), Fault> {
         self.values += 1;
         budget::hold(VALUE).map_err(Fault)?;
@@ -193,6 +204,7 @@ impl<'de> Deserializer<'de> for Value<'_, 'de> {
             Some(marker) => marker,
             None => reader.take::<1>()?[0],
         };
+
         match marker {
             b'Z' => visitor.visit_unit(),
             b'T' => visitor.visit_bool(true),
@@ -230,8 +242,8 @@ impl<'de> Deserializer<'de> for Value<'_, 'de> {
     }
 
     forward_to_deserialize_any! {
-        bool i8 i16 i32 i64 u8 u16 u32 u64 f32 f64 char str string bytes byte_buf unit unit_struct newtype_struct seq tuple
-        tuple_struct map struct enum identifier ignored_any
+        bool i8 i16 i32 i64 u8 u16 u32 u64 f32 f64 char str string bytes byte_buf unit unit_struct
+        newtype_struct seq tuple tuple_struct map struct enum identifier ignored_any
     }
 }
 
@@ -260,6 +272,7 @@ impl Elements<'_, '_> {
         }
     }
 
+    /// Consumes the end of the array. A visitor of a fixed length, such as a tuple's, stops before it.
     fn end(&mut self) -> Result<(), Fault> {
         if self.more() { Err(Fault("an array has more elements than expected".to_owned())) } else { Ok(()) }
     }

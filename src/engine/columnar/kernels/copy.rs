@@ -1,5 +1,8 @@
-//! Materialising operands: terms become contiguous columns of one precision, by fills, conversions and
-//! copies.
+//! Materialises the operands of columnar instructions.
+//!
+//! At compile time an operand is a list of [`Term`]s: constants, and columns of any earlier results, in `f32`
+//! or `f64`. (A column holds one element for each row of a tile.) A kernel needs contiguous columns of one
+//! precision, so this module emits the conversions, fills and copies that produce them.
 
 use foldhash::HashSet;
 use pulp::bytemuck::{Pod, cast_slice_mut};
@@ -20,6 +23,7 @@ impl Builder {
     pub(in crate::columnar) fn operand(&mut self, terms: &[Term], precision: Precision) -> Option<Span> {
         let mut terms = self.convert(terms, precision)?;
         each_precision!(precision, T => self.fill_constants::<T>(&mut terms))?;
+
         let sources = spans(&terms)?;
         if let [span @ Span { step: 1, .. }] = sources[..] {
             return Some(span);
@@ -30,6 +34,7 @@ impl Builder {
 
     /// The terms in this precision, rounded if it is lower than theirs.
     pub(crate) fn convert(&mut self, terms: &[Term], precision: Precision) -> Option<Vec<Term>> {
+        // Each column is converted at most once in the whole program.
         let mut seen = HashSet::default();
         let is_missing = |term: &Term| match *term {
             Term::Column(column)
@@ -45,6 +50,7 @@ impl Builder {
             Precision::Single => self.convert_columns::<f64, f32>(missing)?,
             Precision::Double => self.convert_columns::<f32, f64>(missing)?,
         }
+
         let converted = |term: &Term| match *term {
             Term::Column(column) if column.precision != precision => self.converted.get(&column).copied(),
             Term::Constant(value) if precision == Precision::Single => {
@@ -74,6 +80,7 @@ impl Builder {
         if values.is_empty() {
             return Some(());
         }
+
         let filled = self.emit::<T, T, 0>([], values.len(), move |tile, [], out| {
             match tile.lanes {
                 1 => out.copy_from_slice(&values),
@@ -81,23 +88,24 @@ impl Builder {
             }
             Some(())
         })?;
-        terms
-            .iter_mut()
-            .filter(|term| term.constant().is_some())
-            .zip(filled)
-            .for_each(|(term, filled)| *term = filled);
+
+        for (term, column) in terms.iter_mut().filter(|term| term.constant().is_some()).zip(filled) {
+            *term = column;
+        }
         Some(())
     }
 }
 
-/// Run-length encodes columns.
+/// Groups columns into evenly spaced runs. Returns `None` if a term is not a column.
 fn spans(terms: &[Term]) -> Option<SmallVec<[Span; 2]>> {
     let mut spans = SmallVec::<[Span; 2]>::new();
     for term in terms {
         let Term::Column(Column { instruction, index, .. }) = *term else { return None };
         match spans.last_mut().filter(|last| last.instruction == instruction) {
+            // The second column of a run determines its step.
             Some(last) if last.len == 1 && index >= last.start => {
-                (last.step, last.len) = (index - last.start, 2)
+                last.step = index - last.start;
+                last.len = 2;
             }
             Some(last) if index == last.start + last.step * last.len => last.len += 1,
             _ => spans.push(Span { instruction, start: index, step: 1, len: 1 }),
@@ -123,7 +131,8 @@ fn copy_spans<T: Copy>(layout: &Layout, memory: &mut [T], height: usize) {
     const LONG: usize = 6;
     let mut to = layout.place.start * layout.precision.density() * height;
     for span in &layout.operands {
-        let (from, len) = (span.start as usize * height, span.len as usize * height);
+        let from = span.start as usize * height;
+        let len = span.len as usize * height;
         match (span.step as usize, height) {
             (1, _) if len >= LONG => memory.copy_within(from..from + len, to),
             (0, 1) => {

@@ -1,4 +1,8 @@
-//! Products with constant matrices, and distances to constant vectors.
+//! Columnar kernels for products with constant matrices, and for distances to constant vectors.
+//!
+//! The methods here emit an instruction for [`Term`]s, the columns that hold the elements of a row. At run
+//! time a column has one value (a *lane*) for each row of a tile, in *blocks* of [`BLOCK`] lanes. Weights are
+//! packed into *panels*, each with the weights of a few adjacent outputs.
 //!
 //! A weight is broadcast over a block of rows, so the SIMD vectors are full for any number of outputs. `f32`
 //! dense layers share the plan's [`Panels`]; other weights are packed here.
@@ -86,8 +90,10 @@ impl Builder {
         let [inner, columns] = panels.shape();
         let count = terms.len().checked_div(inner)?;
         self.cost.work += terms.len() * columns / budget::PRODUCTS;
+
         self.emit::<I, T, 1>([terms], count * columns, move |tile, [values], out| {
             match tile.lanes {
+                // A single row has no block to broadcast a weight over, so it uses the panels' own routines.
                 1 if DISTANCE => panels.squared_distances(cast_slice(values), out),
                 1 if size_of::<I>() == size_of::<T>() => panels.multiply(cast_slice(values), out),
                 1 => {
@@ -187,6 +193,7 @@ impl<I: Packed, T: Packed, const OUTPUTS: usize, const DISTANCE: bool> WithSimd
         let steps = values.chunks_exact(blocks).zip(panel.weights.chunks_exact(panel.width));
         let bias = &panel.bias[first..][..OUTPUTS];
         assert!(first <= panel.width && OUTPUTS <= panel.width - first, "the group is within the panel");
+
         for block in 0..blocks {
             let mut sums = [[T::zero(); BLOCK]; OUTPUTS];
             for (column, weights) in steps.clone() {
@@ -200,8 +207,10 @@ impl<I: Packed, T: Packed, const OUTPUTS: usize, const DISTANCE: bool> WithSimd
                     }
                 }
             }
+
             for output in 0..OUTPUTS {
-                let (bias, least) = (T::splat(simd, bias[output]), T::splat(simd, *panel.least));
+                let bias = T::splat(simd, bias[output]);
+                let least = T::splat(simd, *panel.least);
                 for (out, sum) in cast_slice_mut(&mut out[output * blocks + block])
                     .iter_mut()
                     .zip(T::registers::<S>(&sums[output]))

@@ -1,4 +1,9 @@
-//! Element-wise kernels.
+//! The element-wise instructions of columnar programs: arithmetic, comparisons, selection and casts.
+//!
+//! The methods of [`Math`] and [`Builder`] run at compile time. They take [`Term`]s, the columns or constants
+//! that hold the elements of a row, emit an instruction and return the columns of its result. The loops at
+//! the end of the file run on those columns, each of which has one value for every row (*lane*) of a tile. A
+//! kernel that returns `None` *bails out*: the interpreter runs the batch instead.
 
 use std::ops::Range;
 
@@ -80,6 +85,7 @@ impl Math<'_> {
             return (1..exponent)
                 .try_fold(bases.clone(), |power, _| self.binary(Binary::Mul, &power, &bases));
         }
+
         let operands = [&bases[..], &exponents];
         let width = bases.len();
         match self.precision {
@@ -129,6 +135,8 @@ impl Builder {
     }
 }
 
+/// Repeats each operand to the length of the longest. Returns `None` unless that is a multiple of all
+/// lengths.
 fn same_length<const N: usize>(operands: [&[Term]; N]) -> Option<[Vec<Term>; N]> {
     let len = operands.iter().map(|terms| terms.len()).max()?;
     reserve(len)?;
@@ -143,6 +151,7 @@ fn constant_values<T: Packed>(terms: &[Term]) -> Option<Vec<T>> {
     Some(values.iter().take(if is_uniform { 1 } else { values.len() }).copied().map(T::nearest).collect())
 }
 
+/// Emits a binary instruction. A constant operand is stored in the kernel, so it takes no columns.
 fn emit_binary<T: Packed>(
     builder: &mut Builder,
     op: Binary,
@@ -227,6 +236,7 @@ fn zip<T: Copy>(left: &[T], right: &[T], out: &mut [T], function: impl Fn(T, T) 
     }
 }
 
+/// Applies `function(value, constant)`, with one constant per column or a single one for all.
 #[inline(always)]
 fn with_constants<T: Copy>(
     values: &[T],
@@ -238,6 +248,7 @@ fn with_constants<T: Copy>(
     if let [constant] = *constants {
         return zip(values, values, out, |value, _| function(value, constant));
     }
+
     let values = values.as_chunks::<BLOCK>().0;
     let out = out.as_chunks_mut::<BLOCK>().0;
     let blocks = lanes / BLOCK;
@@ -245,9 +256,11 @@ fn with_constants<T: Copy>(
     let mut end = blocks;
     for (block, (out, values)) in out.iter_mut().zip(values).enumerate() {
         if block == end {
-            (column, end) = (column + 1, end + blocks);
+            column += 1;
+            end += blocks;
         }
-        let (mut result, constant) = (*values, constants[column]);
+        let mut result = *values;
+        let constant = constants[column];
         result.iter_mut().for_each(|value| *value = function(*value, constant));
         *out = result;
     }

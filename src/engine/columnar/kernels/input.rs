@@ -1,4 +1,8 @@
-//! Loading an input: its rows become columns.
+//! The instructions that load a model's inputs into a columnar program.
+//!
+//! An input tensor is row-major. The program computes a tile of rows at a time, and keeps one *column* of
+//! floats for each element of a row, so loading transposes the tile's rows and converts integers and
+//! booleans. Strings are not copied: their terms refer to the input.
 
 use pulp::bytemuck::cast_slice_mut;
 
@@ -59,9 +63,9 @@ impl Builder {
     ) -> Option<Vec<Term>> {
         self.emit::<F, F, 0>([], width, move |tile, [], out| {
             for (lane, row) in tile.input::<T>(input, width)?.chunks_exact(width).enumerate() {
-                row.iter()
-                    .enumerate()
-                    .for_each(|(column, value)| out[column * tile.lanes + lane] = (*value).into());
+                for (column, value) in row.iter().enumerate() {
+                    out[column * tile.lanes + lane] = (*value).into();
+                }
             }
             tile.pad(out);
             Some(())
@@ -69,9 +73,12 @@ impl Builder {
     }
 }
 
-/// Converts the bits of `i64`s in place. Bails out beyond [`INTEGER_LIMIT`].
+/// Converts `i64`s, given as their bits, to `f64` in place. Returns `None`, which leaves the batch to the
+/// interpreter, if one is beyond [`INTEGER_LIMIT`].
 #[inline(always)]
 fn integers_to_floats(values: &mut [f64]) -> Option<()> {
+    // Adding the limit maps the valid range to `0..2 * INTEGER_LIMIT`. That bound is a power of two, so one
+    // test of the OR of all values checks them all.
     let mut shifted = 0;
     for value in values {
         shifted |= value.to_bits().wrapping_add(INTEGER_LIMIT as u64);

@@ -1,4 +1,8 @@
-//! Iteration along one axis of a tensor, for many lines side by side.
+//! Iteration along one axis of a tensor, shared by the columnar kernels that reduce, normalise or rank.
+//!
+//! A *line* is the run of elements along that axis, such as the scores that one softmax covers. A columnar
+//! program stores the same element of many rows (its *lanes*) side by side, so adjacent lines can be
+//! processed together, one per SIMD lane. A [`LineKernel`] is written for such a [`Strip`] of lines.
 
 use crate::{
     columnar::{BLOCK, Builder, Term},
@@ -67,6 +71,7 @@ impl Builder {
         results: usize,
     ) -> Option<Vec<Term>> {
         self.emit::<T, T, 1>([terms], lines.outer * results * lines.inner, move |tile, [values], out| {
+            // At run time the lanes are the innermost dimension.
             let lines = Lines { inner: lines.inner * tile.lanes, ..lines };
             match lines.inner {
                 BLOCK.. => vectorized!(each_strip::<T, BLOCK>(kernel, values, lines, results, out)),
@@ -89,8 +94,8 @@ fn each_strip<T: Packed, const N: usize>(
     for group in 0..outer {
         for strip in 0..stride.div_ceil(N) {
             let first = (strip * N).min(stride - N);
-            let (values, out) =
-                (&values[group * along * stride + first..], &mut out[group * results * stride + first..]);
+            let values = &values[group * along * stride + first..];
+            let out = &mut out[group * results * stride + first..];
             kernel.apply(Strip::<T, N> { values, out, stride, along })?;
         }
     }

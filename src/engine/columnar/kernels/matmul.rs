@@ -1,4 +1,7 @@
-//! Products of two matrices that both depend on the row, as in attention.
+//! The columnar kernel for products of two matrices that both depend on the row, as in attention.
+//!
+//! Every row of the batch has its own pair of matrices. Each matrix element is stored as a column with one
+//! value (a *lane*) per row of the batch, so a SIMD vector computes the same element for many of them.
 
 use super::lines::{lanewise, load};
 use crate::{
@@ -16,6 +19,7 @@ impl Math<'_> {
         let [_, inner, columns] = shape;
         self.builder.cost.work += left.len() * columns;
         let width = left.len().checked_div(inner)? * columns;
+
         each_precision!(self.precision, T => self.builder.emit::<T, T, 2>([left, right], width, move |tile, factors, out| {
             match (tile.lanes, columns) {
                 (1, 8..) => vectorized!(multiply::<T, 8>(factors, shape, 1, out)),
@@ -40,9 +44,12 @@ fn multiply<T: Packed, const N: usize>(
     let factors = left.chunks_exact(rows * depth).zip(right.chunks_exact(inner * width));
     for ((left, right), out) in factors.zip(out.chunks_exact_mut(rows * width)) {
         for top in (0..rows).step_by(ROWS) {
+            // The last group repeats the last row, and the last strip overlaps the one before it, so neither
+            // needs a loop for the remainder.
             let numbers: [usize; ROWS] = std::array::from_fn(|row| (top + row).min(rows - 1));
             let mut lines = [left; ROWS];
             lines.iter_mut().zip(numbers).for_each(|(line, row)| *line = &left[row * depth..][..depth]);
+
             let mut lane = 0;
             for strip in 0..width.div_ceil(N) {
                 let first = (strip * N).min(width - N);
@@ -58,6 +65,7 @@ fn multiply<T: Packed, const N: usize>(
                         sums[row] = lanewise(sums[row], lanewise(left, right, |a, b| a * b), |a, b| a + b);
                     }
                 }
+
                 for row in 0..ROWS {
                     out[numbers[row] * width + first..][..N].copy_from_slice(&sums[row]);
                 }

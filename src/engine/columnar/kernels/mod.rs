@@ -1,6 +1,7 @@
-//! The instruction set. Each kernel is defined next to the builder method that emits it.
+//! The instruction set of columnar programs. Each kernel is defined next to the builder method that emits it.
 //!
-//! Element `lane` of column `index` is at `index * lanes + lane`.
+//! A kernel computes a tile of rows at once. A *column* holds one element for each of the tile's `lanes`
+//! rows, and element `lane` of column `index` is at `index * lanes + lane`.
 
 mod copy;
 mod dense;

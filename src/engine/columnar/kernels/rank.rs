@@ -1,4 +1,8 @@
-//! ArgMax, ArgMin and TopK. Ties go to the lowest index.
+//! The columnar kernels for `ArgMax`, `ArgMin` and `TopK`. Ties go to the lowest index.
+//!
+//! They rank the elements of each *line*, the run of elements along one axis. A [`Strip`] holds `N` lines
+//! side by side, one per SIMD lane, so the kernels select values instead of branching on them. To find the
+//! smallest elements they negate the values. Indices are stored as floats, like everything in a column.
 
 use super::lines::{LineKernel, Strip, lanewise};
 use crate::{
@@ -6,7 +10,7 @@ use crate::{
     operators::Packed,
 };
 
-/// Insertion takes `k` steps per element; above this the plan's sort is faster.
+/// Insertion takes `k` steps per element; above this the interpreter's sort is faster.
 const MAX_K: usize = 64;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +33,8 @@ impl Builder {
         each_precision!(Precision::holding(terms), T => self.each_line::<T>(order, terms, lines, 1))
     }
 
-    /// The `k` best elements of each line in order, and their indices. Bails out on NaN.
+    /// The `k` best elements of each line in order, and their indices. A NaN leaves the batch to the
+    /// interpreter.
     pub(crate) fn top(
         &mut self,
         order: Order,
@@ -37,7 +42,10 @@ impl Builder {
         terms: &[Term],
         lines: Lines,
     ) -> Option<[Vec<Term>; 2]> {
-        (k <= MAX_K).then_some(())?;
+        if k > MAX_K {
+            return None;
+        }
+
         self.cost.work += terms.len() * k;
         let both = each_precision!(Precision::holding(terms), T => self.each_line::<T>(Top { order, k }, terms, lines, 2 * k))?;
         Some(
@@ -54,6 +62,7 @@ impl LineKernel for Order {
         let sign = self.sign::<T>();
         let mut number = T::zero();
         best.iter_mut().for_each(|best| *best = *best * sign);
+
         for index in 1..strip.along {
             let values = strip.get(index);
             number = number + T::one();
@@ -82,12 +91,14 @@ impl LineKernel for Top {
         let k = self.k;
         let signs = [self.order.sign::<T>(); N];
         (0..k).for_each(|rank| *strip.result(rank) = [T::nan(); N]);
+
         for index in 0..strip.along {
             let values = lanewise(strip.get(index), signs, |value, sign| value * sign);
             if all(values, *strip.result(k - 1), |value, worst| value <= worst) {
                 continue;
             }
             all(values, values, |value, _| !value.is_nan()).then_some(())?;
+
             // The new element goes to the first rank that it beats, and each displaced one moves down.
             let mut carried = [values, [T::nearest(f64::from(index as u32)); N]];
             for rank in 0..k.min(index + 1) {
@@ -98,6 +109,7 @@ impl LineKernel for Top {
                 }
             }
         }
+
         for rank in 0..k {
             *strip.result(rank) = lanewise(*strip.result(rank), signs, |value, sign| value * sign);
         }

@@ -1,5 +1,9 @@
-//! Reductions along an axis, and the normalisations that are built from them. Sums are accumulated in `f64`,
-//! as in the plan.
+//! The columnar kernels for reductions along an axis, and the normalisations that are built from them.
+//!
+//! The methods of [`Math`] emit instructions at compile time, for [`Term`]s: the columns that hold the
+//! elements of a row. The [`LineKernel`]s run them. A *line* is the run of elements along the axis, and a
+//! [`Strip`] is `N` lines side by side, one per SIMD lane. Sums are accumulated in `f64`, as in the
+//! interpreter.
 
 use super::{
     elementwise::{max, min},
@@ -88,8 +92,10 @@ impl<T: Packed, const N: usize> Strip<'_, T, N> {
             for chunk in self.values[..self.along].as_chunks::<8>().0 {
                 parts = lanewise(parts, *chunk, |part, value| combine(part, term(0, value)));
             }
-            (totals[0], done) = (parts.into_iter().fold(start, combine), self.along / 8 * 8);
+            totals[0] = parts.into_iter().fold(start, combine);
+            done = self.along / 8 * 8;
         }
+
         for index in done..self.along {
             let values = self.get(index);
             for lane in 0..N {
@@ -113,6 +119,7 @@ impl<T: Packed, const N: usize> Strip<'_, T, N> {
             }
             return;
         }
+
         for index in 0..self.along {
             let mut values = self.get(index);
             for (lane, value) in values.iter_mut().enumerate() {
@@ -149,7 +156,9 @@ impl LineKernel for Reduction {
 /// The steps of a softmax around its exponential.
 #[derive(Clone, Copy)]
 enum Relative {
+    /// Subtracts the line's maximum, so that the exponential cannot overflow.
     LessMax,
+    /// Divides by the line's sum.
     OverSum,
 }
 
@@ -182,6 +191,7 @@ impl LineKernel for Standardize {
         let exact: [f64; N] = rounded(strip.sum(|_, x| x), |sum| sum / count);
         let squares = strip.sum(|lane, x| (x - exact[lane]) * (x - exact[lane]));
         let inverse: [T; N] = rounded(squares, |sum| (sum / count + self.epsilon).sqrt().recip());
+
         // Subtract the mean as a high and a low part, so that a large mean loses no precision.
         let mean: [T; N] = rounded(exact, |mean| mean);
         let rest: [T; N] = rounded(exact, |mean| mean - T::nearest(mean).into());

@@ -1,4 +1,9 @@
-//! Kernels that pass complete rows to other code: forests, and functions that are not vectorised.
+//! Columnar instructions that pass complete rows to other code: tree ensembles, and functions that are not
+//! vectorised.
+//!
+//! A columnar program stores a tile of rows column by column: element `index` of row `lane` is at
+//! `index * lanes + lane`. A forest reads that layout directly; for other functions each row is gathered
+//! first.
 
 use std::sync::Arc;
 
@@ -40,11 +45,13 @@ impl Builder {
             let mut both = SmallVec::<[f64; 16]>::from_elem(0.0, len + width);
             let (row, results) = both.split_at_mut(len);
             for lane in 0..tile.rows {
-                row.iter_mut()
-                    .enumerate()
-                    .for_each(|(index, value)| *value = columns[index * tile.lanes + lane]);
+                for (index, value) in row.iter_mut().enumerate() {
+                    *value = columns[index * tile.lanes + lane];
+                }
                 function(row, results);
-                results.iter().enumerate().for_each(|(index, value)| out[index * tile.lanes + lane] = *value);
+                for (index, value) in results.iter().enumerate() {
+                    out[index * tile.lanes + lane] = *value;
+                }
             }
             tile.pad(out);
             Some(())

@@ -1,4 +1,10 @@
-//! Lookups in constant tables: by index, and by key.
+//! Columnar instructions that read constant tables: by index, as for embeddings, and by key, as for category
+//! encoders.
+//!
+//! The methods take [`Term`]s, the columns that hold the elements of a row, and return the columns of the
+//! result. At run time a column has one value (a *lane*) for each row of a tile. Indices are stored as
+//! floats, and strings as indices into the program's list of strings. A kernel that returns `None` *bails
+//! out*: the interpreter runs the batch instead.
 
 use std::sync::Arc;
 
@@ -39,9 +45,11 @@ impl Builder {
 
     /// Like [`Builder::take_rows`], for a table of constant terms.
     pub(crate) fn take(&mut self, table: &[Term], width: usize, indices: &[Term]) -> Option<Vec<Term>> {
+        // The table `[0, 1, 2, ..]` maps each index to itself, so only the range check remains.
         if width == 1 && table.iter().enumerate().all(|(index, term)| *term == Term::Constant(index as f64)) {
             return self.truncate(indices, 0..table.len() as i64);
         }
+
         each_precision!(Precision::holding(table), T => {
             let values = table.iter().map(|term| Some(term.constant()? as T)).collect::<Option<_>>()?;
             self.emit_take::<T>(Arc::new(Tensor::new([table.len()], T::data(values))), width, indices)
@@ -56,6 +64,7 @@ impl Builder {
     ) -> Option<Vec<Term>> {
         let entries = table.data.len().checked_div(width).filter(|entries| *entries < MAX_ENTRIES)?;
         let indices = self.truncate(indices, 0..entries as i64)?;
+
         self.emit::<f32, T, 1>([&indices], indices.len() * width, move |tile, [indices], out| {
             let table = T::of(table.view())?;
             let lanes = tile.lanes;
@@ -83,6 +92,7 @@ impl Builder {
         if let Data::Str(keys) = keys {
             return self.find_texts(keys, terms);
         }
+
         let keys = self.literals(keys)?;
         let precision = Precision::holding(keys.iter().chain(terms));
         let keys = keys.iter().map(Term::constant).collect::<Option<_>>()?;
@@ -97,6 +107,7 @@ impl Builder {
                 Some(())
             });
         }
+
         let indices: HashMap<u64, f32> =
             keys.into_iter().enumerate().map(|(index, key)| (float_key(key), index as f32)).collect();
         self.emit::<T, f32, 1>([terms], terms.len(), move |_, [values], out| {
@@ -113,6 +124,7 @@ impl Builder {
         self.cost.texts += terms.len();
         let dictionary = Dictionary::new(keys);
         let missing = keys.len() as u32;
+
         // The usual case: the strings come straight from the inputs.
         if let Some(sources) = terms.iter().map(|term| self.text_input(*term)).collect::<Option<Vec<_>>>() {
             return self.emit::<f32, f32, 0>([], terms.len(), move |tile, [], out| {
@@ -128,6 +140,7 @@ impl Builder {
                 Some(())
             });
         }
+
         self.emit([terms], terms.len(), move |tile, [texts], out| {
             for (at, lane) in (0..out.len()).zip((0..tile.lanes).cycle()) {
                 out[at] = dictionary.get(tile.text(texts[at], lane)?).unwrap_or(missing) as f32;
@@ -161,15 +174,19 @@ fn position(index: f32) -> usize {
     (index + MAX_ENTRIES as f32).to_bits() as usize % MAX_ENTRIES
 }
 
+/// Writes the index of the last key that equals each value, or `keys.len()` if there is none.
 #[inline(always)]
 fn scan<T: Packed>(keys: &[f64], values: &[T], out: &mut [f32]) {
     out.fill(-1.0);
     for (index, key) in keys.iter().enumerate() {
-        let (key, index) = (T::nearest(*key), index as f32);
+        let key = T::nearest(*key);
+        let index = index as f32;
         for (out, value) in out.iter_mut().zip(values) {
             *out = out.max(if *value == key { index } else { -1.0 });
         }
     }
+
+    // Turn the -1 of a value that matched no key into `keys.len()`.
     let wrap = keys.len() as f32 + 1.0;
     out.iter_mut().for_each(|out| *out += if *out < 0.0 { wrap } else { 0.0 });
 }

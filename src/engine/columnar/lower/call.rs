@@ -1,4 +1,11 @@
-//! A node as a lowering rule sees it.
+//! A node of the graph as a lowering rule sees it: its attributes, its symbolic inputs, and sample results.
+//!
+//! A lowering rule translates one operator into instructions of a columnar program. Its inputs are
+//! [`Symbol`]s, which describe a tensor for a single row, with one [`Term`] (a column or a constant) per
+//! element. Before the rule is called, the node is *probed*: the kernel of the plan (the ordinary
+//! interpreter) runs on a made-up row, so rules need not validate the node or infer shapes themselves.
+//!
+//! `None` means throughout that the node cannot be lowered, and the model is left to the plan.
 
 use std::{ops::Range, sync::Arc};
 
@@ -15,6 +22,7 @@ use crate::{
 /// The plan's kernel for the node.
 pub(super) type Kernel<'a> = &'a dyn Fn(&[Option<Arc<Tensor>>]) -> Option<Vec<Tensor>>;
 
+/// A probed node, which is the argument of a lowering rule.
 pub(crate) struct Call<'a> {
     pub(crate) spec: &'a Spec<'a>,
     pub(super) inputs: Vec<Option<&'a Symbol>>,
@@ -39,14 +47,19 @@ impl Lowered {
 }
 
 impl<'a> Call<'a> {
+    /// Runs the kernel on a sample row, to learn the shapes and types of the results.
     pub(super) fn probe(
         spec: &'a Spec<'a>,
         inputs: Vec<Option<&'a Symbol>>,
         kernel: Kernel<'a>,
     ) -> Option<Call<'a>> {
-        let sample =
-            |input: &Option<&Symbol>| input.map_or(Some(None), |symbol| sample(spec, symbol).map(Some));
+        let sample = |input: &Option<&Symbol>| match input {
+            Some(symbol) => sample(spec, symbol).map(Some),
+            // An optional input that the node omits.
+            None => Some(None),
+        };
         let samples: Vec<_> = inputs.iter().map(sample).collect::<Option<_>>()?;
+
         let results = kernel(&samples).filter(|results| !results.is_empty())?;
         for result in &results {
             reserve(result.data.len())?;
@@ -89,7 +102,9 @@ impl<'a> Call<'a> {
     pub(crate) fn features(&self, builder: &mut Builder, index: usize) -> Option<Vec<Term>> {
         let input = self.input(index)?;
         let is_matrix = matches!(input.shape[..], [1, _]) && !input.is_batch_axis(1);
-        (is_matrix && input.batch == self.input(0)?.batch).then_some(())?;
+        if !is_matrix || input.batch != self.input(0)?.batch {
+            return None;
+        }
         builder.terms(input)
     }
 
@@ -127,9 +142,11 @@ impl<'a> Call<'a> {
 
     /// The lines of the first input along `axes`; `None` if they would span several rows.
     pub(super) fn lines(&self, axes: Range<usize>) -> Option<Lines> {
-        let input = self
-            .input(0)
-            .filter(|input| input.len() > 0 && !axes.clone().any(|axis| input.is_batch_axis(axis)))?;
+        let input = self.input(0)?;
+        if input.len() == 0 || axes.clone().any(|axis| input.is_batch_axis(axis)) {
+            return None;
+        }
+
         let size = |axes: Range<usize>| Some(input.shape.get(axes)?.iter().product());
         Some(Lines {
             outer: size(0..axes.start)?,
@@ -148,20 +165,31 @@ impl<'a> Call<'a> {
     }
 }
 
-/// The batch axis, if any, after broadcasting; none if broadcasting would mix rows or fail for some batch
-/// size.
+/// The batch axis after the operands, each a shape and its batch axis, are broadcast to the shape `wide`.
+///
+/// Returns `Some(None)` if no operand has a batch axis, and `None` if broadcasting would mix rows or fail for
+/// some batch size.
 pub(super) fn broadcast_batch(
     operands: &[(&[usize], Option<BatchAxis>)],
     wide: &[usize],
 ) -> Option<Option<BatchAxis>> {
-    operands.iter().all(|(shape, _)| shape.len() <= wide.len()).then_some(())?;
+    if operands.iter().any(|(shape, _)| shape.len() > wide.len()) {
+        return None;
+    }
+
+    // Broadcasting aligns shapes at their last dimension, which shifts the axes of a shorter shape.
     let aligned = |&(shape, batch): &(&[usize], Option<BatchAxis>)| {
         batch.map(|batch| BatchAxis { axis: batch.axis + wide.len() - shape.len(), ..batch })
     };
     let Some(batch) = operands.iter().find_map(aligned) else { return Some(None) };
+
+    // Along that axis, an operand either has the same batch axis, or has size one and is repeated.
     let fits = |operand: &(&[usize], _)| {
         let size = (batch.axis + operand.0.len()).checked_sub(wide.len()).map_or(1, |axis| operand.0[axis]);
-        aligned(operand).map_or(size == 1, |own| own == batch && size == wide[batch.axis])
+        match aligned(operand) {
+            Some(own) => own == batch && size == wide[batch.axis],
+            None => size == 1,
+        }
     };
     operands.iter().all(fits).then_some(Some(batch))
 }
@@ -186,14 +214,20 @@ fn sample(spec: &Spec<'_>, symbol: &Symbol) -> Option<Arc<Tensor>> {
         Content::Terms(terms) => terms,
     };
     reserve(terms.len())?;
+
     let data = if symbol.dtype == DType::Str {
         let text = spec.texts("cats_strings").ok()?.and_then(<[_]>::first).cloned().unwrap_or_default();
         budget::hold(terms.len() * text.len()).ok()?;
         Data::Str(vec![text; terms.len()])
     } else {
         let category = spec.ints("cats_int64s").ok()?.and_then(<[_]>::first);
-        let unknown =
-            category.map_or(matches!(spec.op().name.as_str(), "Div" | "Mod").into(), |first| *first as f64);
+        // The stand-in for values that are known only at run time: a known category, a divisor that is not
+        // zero, or else 0, which is a valid index.
+        let unknown = match category {
+            Some(first) => *first as f64,
+            None if matches!(spec.op().name.as_str(), "Div" | "Mod") => 1.0,
+            None => 0.0,
+        };
         let value = |term: &Term| match *term {
             Term::Column(_) => unknown,
             Term::Constant(value) => value,

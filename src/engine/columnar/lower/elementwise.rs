@@ -1,4 +1,8 @@
-//! Rules for element-wise operators.
+//! Lowering rules for element-wise ONNX operators: arithmetic, comparisons, `Where`, `Clip` and `Cast`.
+//!
+//! Each rule emits the instructions of a columnar program for one node ([`Call`]). It works on [`Term`]s, the
+//! columns or constants that hold the elements of one row. Columns store integers and booleans as floats, so
+//! an arithmetic result is cast to the node's type afterwards. `None` leaves the model to the interpreter.
 
 use super::{Call, Lowered, sizes};
 use crate::{
@@ -13,20 +17,30 @@ pub(crate) fn unary(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     call.gives([builder.cast(&results, call.dtype())?])
 }
 
+/// A binary or variadic operator. Its operands are broadcast, and then combined from left to right.
 pub(crate) fn variadic(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let (batch, operands) = call.broadcast(builder)?;
-    (operands.len() == 2 || matches!(call.name(), "Sum" | "Mean" | "Max" | "Min")).then_some(())?;
-    (call.name() != "PRelu" || batch == call.input(0)?.batch).then_some(())?;
+    if operands.len() != 2 && !matches!(call.name(), "Sum" | "Mean" | "Max" | "Min") {
+        return None;
+    }
+    if call.name() == "PRelu" && batch != call.input(0)?.batch {
+        return None;
+    }
+
     let (first, rest) = operands.split_first()?;
     let mut result = rest.iter().try_fold(first.clone(), |left, right| pair(builder, call, &left, right))?;
     if call.name() == "Mean" {
-        call.dtype().is_float().then_some(())?;
+        if !call.dtype().is_float() {
+            return None;
+        }
         result = builder.math(call.precision()).scalar(Binary::Div, &result, operands.len() as f64)?;
     }
     Some(Lowered::new(batch, [result]))
 }
 
+/// Applies the node's operator to two operands of the same length.
 fn pair(builder: &mut Builder, call: &Call<'_>, left: &[Term], right: &[Term]) -> Option<Vec<Term>> {
+    // Arithmetic on a shape that contains the batch size is resolved at compile time.
     if left.iter().chain(right).any(|term| matches!(term, Term::Rows(_))) {
         return left
             .iter()
@@ -37,6 +51,7 @@ fn pair(builder: &mut Builder, call: &Call<'_>, left: &[Term], right: &[Term]) -
     if call.input(0)?.dtype == DType::Str {
         return if call.name() == "Equal" { builder.equal_texts(left, right) } else { None };
     }
+
     // These operations are exact, so any precision that holds the operands will do.
     let mut exact = builder.math(Precision::holding(left.iter().chain(right)));
     match call.name() {
@@ -78,6 +93,7 @@ fn arithmetic(builder: &mut Builder, call: &Call<'_>, left: &[Term], right: &[Te
     }
 }
 
+/// The predicates `Not`, `IsNaN` and `IsInf`.
 pub(crate) fn test(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let terms = call.terms(builder, 0)?;
     let mut math = builder.math(Precision::holding(&terms));
@@ -85,6 +101,7 @@ pub(crate) fn test(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
         "Not" => math.scalar(Binary::Equal, &terms, 0.0)?,
         "IsNaN" => math.binary(Binary::NotEqual, &terms, &terms)?,
         _ => {
+            // A sign that is not to be detected is compared with NaN, which equals nothing.
             let mut detect = |flag, infinity| {
                 math.scalar(
                     Binary::Equal,
@@ -100,22 +117,28 @@ pub(crate) fn test(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     call.gives([result])
 }
 
+/// `Where`. A constant condition is resolved at compile time and emits nothing.
 pub(crate) fn choose(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let (batch, operands) = call.broadcast(builder)?;
     let [condition, yes, no] = &operands[..] else { return None };
-    let known =
-        (0..yes.len()).map(|at| Some(if condition[at].constant()? == 0.0 { no[at] } else { yes[at] }));
-    let known: Option<Vec<Term>> = known.collect();
-    let result = known
-        .or_else(|| builder.math(Precision::holding(yes.iter().chain(no))).select(condition, yes, no))?;
+
+    let known: Option<Vec<Term>> = (0..yes.len())
+        .map(|index| Some(if condition[index].constant()? == 0.0 { no[index] } else { yes[index] }))
+        .collect();
+    let result = match known {
+        Some(terms) => terms,
+        None => builder.math(Precision::holding(yes.iter().chain(no))).select(condition, yes, no)?,
+    };
     Some(Lowered::new(batch, [result]))
 }
 
 pub(crate) fn clip(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let mut terms = call.terms(builder, 0)?;
     for (input, name, default, op) in [(1, "min", f32::MIN, Binary::Max), (2, "max", f32::MAX, Binary::Min)] {
+        // The bounds are float attributes before opset 11, and optional inputs since.
         let bound = match call.spec.version() {
-            ..11 => call.spec.float(name, default).ok().filter(|_| call.dtype().is_float())?.into(),
+            ..11 if !call.dtype().is_float() => return None,
+            ..11 => call.spec.float(name, default).ok()?.into(),
             _ if call.spec.has(input) => *call.floats(input)?.first()?,
             _ => continue,
         };

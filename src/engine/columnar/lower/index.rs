@@ -1,4 +1,11 @@
-//! Rules for operators that take indices. Negative indices that depend on the row cause a bail-out.
+//! Lowering rules for operators that take indices: gathers, scatters and `OneHot`.
+//!
+//! Each rule emits the instructions of a columnar program for one node ([`Call`]), on [`Term`]s: the columns
+//! or constants that hold the elements of one row. Constant indices only rearrange terms. Indices that depend
+//! on the row either read a constant table, or are compared with every candidate position.
+//!
+//! `None` leaves the model to the interpreter. If an index that depends on the row is negative or out of
+//! range, the program *bails out* at run time: the interpreter runs that batch.
 
 use super::{Call, Lowered, call::transposed, movement::moved};
 use crate::{
@@ -14,6 +21,7 @@ pub(crate) fn gather(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> 
     let indices = call.input(1)?;
     let at = call.axis(0)?;
     let lines = call.lines(at..at + 1)?;
+
     if indices.constant().is_some() {
         return moved(
             builder,
@@ -25,10 +33,12 @@ pub(crate) fn gather(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> 
     Some(Lowered::new(indices.batch_at(|old| at + old), [look_up(builder, call, lines)?]))
 }
 
+/// `ArrayFeatureExtractor`: a gather along the last axis.
 pub(crate) fn extract(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let data = call.input(0)?;
     let indices = call.input(1)?;
     let lines = call.lines(data.shape.len() - 1..data.shape.len())?;
+
     if indices.constant().is_some() {
         return moved(builder, call, 1, data.batch);
     }
@@ -47,6 +57,9 @@ fn look_up(
     if outer == 1 {
         return builder.take_rows(table, inner, &indices);
     }
+
+    // Move the indexed axis to the front, so that each index selects one row of the table, and move it back
+    // in the result.
     let swapped =
         |terms: &[Term], first, second| walked(terms, &[second, first, inner], &[inner, second * inner, 1]);
     let table = swapped(&builder.literals(&table.data)?, outer, along);
@@ -62,14 +75,19 @@ fn indexed_lines(builder: &mut Builder, call: &Call<'_>) -> Option<(Lines, Lines
     let lines = call.lines(at..at + 1)?;
     let picked = Lines { along: indices.shape[at], ..lines };
     let is_aligned = data.batch == indices.batch && indices.len() == lines.outer * picked.along * lines.inner;
-    (is_aligned && lines.along.max(picked.along) <= MAX_CANDIDATES).then_some(())?;
+    if !is_aligned || lines.along.max(picked.along) > MAX_CANDIDATES {
+        return None;
+    }
+
     let indices = builder.terms(indices)?;
     Some((lines, picked, builder.truncate(&indices, 0..lines.along as i64)?))
 }
 
+/// `GatherElements`: starts with the first candidate, and selects each other one where the index names it.
 pub(crate) fn gather_elements(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let (lines, picked, indices) = indexed_lines(builder, call)?;
     let data = call.terms(builder, 0)?;
+
     let mut math = builder.math(Precision::holding(&data));
     let candidate = |index| picked.spread(&lines.at(&data, index));
     let result = (1..lines.along).try_fold(candidate(0), |result, index| {
@@ -79,14 +97,19 @@ pub(crate) fn gather_elements(builder: &mut Builder, call: &Call<'_>) -> Option<
     call.gives([result?])
 }
 
+/// `ScatterElements` without a reduction: each update replaces the element whose position equals its index.
 pub(crate) fn scatter_elements(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let updates = call.input(2)?;
     let indices = call.input(1)?;
     let is_aligned = updates.batch == indices.batch && updates.shape == indices.shape;
-    (is_aligned && call.spec.text("reduction", "none") == Ok("none")).then_some(())?;
+    if !is_aligned || call.spec.text("reduction", "none") != Ok("none") {
+        return None;
+    }
+
     let (lines, picked, indices) = indexed_lines(builder, call)?;
     let data = call.terms(builder, 0)?;
     let updates = builder.terms(updates)?;
+
     let places: Vec<Term> =
         (0..lines.along * lines.inner).map(|at| Term::Constant((at / lines.inner) as f64)).collect();
     let mut math = builder.math(Precision::holding(data.iter().chain(&updates)));
@@ -98,16 +121,19 @@ pub(crate) fn scatter_elements(builder: &mut Builder, call: &Call<'_>) -> Option
 }
 
 pub(crate) fn one_hot(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+    // The depth and the two values, for "off" and "on", must be constants.
     call.input(1)?.constant()?;
     let values = builder.literals(&call.input(2)?.constant()?.data)?;
     let at = axis(call.spec.int("axis", -1).ok()?, call.shape().len()).ok()?;
     let depth = call.shape()[at];
+
     let indices = call.terms(builder, 0)?;
     let indices = builder.truncate(&indices, 0..depth as i64)?;
     let mut marks = builder.one_hot(&indices, depth)?;
     if values != [Term::Constant(0.0), Term::Constant(1.0)] {
         marks = builder.math(Precision::holding(&values)).select(&marks, &values[1..], &values[..1])?;
     }
+
     let batch = call.input(0)?.batch_at(|old| old + usize::from(at <= old));
     Some(Lowered::new(batch, [transposed(&marks, call.shape()[at + 1..].iter().product(), depth)]))
 }

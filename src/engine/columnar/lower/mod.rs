@@ -1,4 +1,8 @@
-//! Lowering: the graph is evaluated symbolically, for one row.
+//! Lowering: compiles a graph to a columnar program by evaluating it symbolically, for one row.
+//!
+//! Each value of the graph becomes a [`Symbol`], which names the column or constant that will hold each of
+//! its elements. If a node cannot be lowered, the model has no program and runs on the plan, the interpreter
+//! that executes one operator at a time.
 //!
 //! Each node is first *probed*: the plan's kernel runs on a sample row, which validates the node and gives
 //! the shapes of its results. A lowering rule then has two duties: to prove that the node keeps rows apart
@@ -87,6 +91,7 @@ struct Lowering<'a> {
 impl Lowering<'_> {
     /// The first dimension of every input must be the batch, and the others must be fixed.
     fn model(mut self, graph: &Graph, plan: &Plan) -> Result<Program, Obstacle> {
+        // Either all inputs have a variable first dimension, or the model was exported for exactly one row.
         let all = |test: fn(&Dim) -> bool| {
             graph.inputs.iter().all(|(_, port)| port.shape.first().is_some_and(test))
         };
@@ -94,10 +99,12 @@ impl Lowering<'_> {
         if batch.is_none() && !all(|dim| *dim == Dim::Fixed(1)) {
             return Err("the first dimension of its inputs is not the batch".to_owned());
         }
+
         self.builder.operator = "Input".to_owned();
         let mut inputs = Vec::new();
         for (number, (_, port)) in graph.inputs.iter().enumerate() {
-            let (name, dtype) = (&port.name, port.dtype);
+            let name = &port.name;
+            let dtype = port.dtype;
             let (shape, width) =
                 row_shape(port).ok_or_else(|| format!("the rows of input `{name}` have no fixed shape"))?;
             reserve(width).ok_or(TOO_LARGE)?;
@@ -105,12 +112,14 @@ impl Lowering<'_> {
             let terms = terms.ok_or_else(|| format!("input `{name}` ({dtype}) has no columnar form"))?;
             inputs.push(Symbol { dtype, shape, batch, content: Content::Terms(terms) });
         }
+
         let loading = self.builder.cost.work;
         let results = self.graph(graph, plan, inputs)?;
         // One operator that only moves elements is faster without two transpositions around it.
         if graph.nodes.len() <= 1 && self.builder.cost.work <= loading {
             return Err("it only moves elements".to_owned());
         }
+
         self.builder.operator = "Output".to_owned();
         let mut outputs = Vec::new();
         for (result, graph::Output { name, .. }) in results.iter().zip(&graph.outputs) {
@@ -120,6 +129,7 @@ impl Lowering<'_> {
             let output = Output::new(&mut self.builder, result);
             outputs.push(output.ok_or_else(|| format!("output `{name}` has no columnar form"))?);
         }
+
         Ok(self.builder.finish(outputs, self.options.limits).ok_or(TOO_LARGE)?)
     }
 
@@ -127,11 +137,13 @@ impl Lowering<'_> {
     fn graph(&mut self, graph: &Graph, plan: &Plan, inputs: Vec<Symbol>) -> Result<Vec<Symbol>, Obstacle> {
         let work = graph.values.len() * size_of::<Symbol>() + inputs.iter().map(Symbol::len).sum::<usize>();
         budget::work(work).map_err(|_| TOO_LARGE)?;
+
         let mut symbols: Vec<_> =
             graph.values.iter().map(|value| value.constant.clone().map(Symbol::of_constant)).collect();
         for ((value, _), input) in graph.inputs.iter().zip(inputs) {
             symbols[value.index()].get_or_insert(input);
         }
+
         for (step, node) in graph.nodes.iter().enumerate() {
             let symbol = |input: &Option<ValueId>| {
                 input.map_or(Some(None), |id| symbols[id.index()].as_ref().map(Some))
@@ -139,6 +151,8 @@ impl Lowering<'_> {
             let inputs = node.inputs.iter().map(symbol).collect::<Option<_>>();
             let spec = Spec::new(graph, node, self.options).sharing(self.cache);
             let kernel = |inputs: &[Option<Arc<Tensor>>]| plan.evaluate_step(step, inputs).ok();
+            // `Ok(None)` means that the budget ran out, and `Err` that the node was refused for another
+            // reason.
             let results =
                 budget::attempt(|| inputs.and_then(|inputs| self.node(&spec, inputs, &kernel)).ok_or(()));
             let results = match (results, operators::columnar_form(&spec)) {
@@ -152,6 +166,7 @@ impl Lowering<'_> {
                     ));
                 }
             };
+
             for (output, result) in node.outputs.iter().zip(results) {
                 self.builder.cost.widest = self.builder.cost.widest.max(result.len());
                 if let Some(output) = output {
@@ -159,10 +174,12 @@ impl Lowering<'_> {
                 }
             }
         }
+
         let outputs = graph.outputs.iter().map(|output| symbols[output.value.index()].as_ref()?.copy());
         Ok(outputs.collect::<Option<_>>().ok_or(TOO_LARGE)?)
     }
 
+    /// Lowers one node and returns the symbols of its results.
     fn node(
         &mut self,
         spec: &Spec<'_>,
@@ -171,6 +188,8 @@ impl Lowering<'_> {
     ) -> Option<Vec<Symbol>> {
         budget::work((1 + spec.inputs() + spec.outputs()) * WORK_PER_VALUE).ok()?;
         budget::computed(spec.attribute_elements()).ok()?;
+
+        // A node whose inputs are all constant is folded: the results of the probe are its real results.
         if inputs.iter().flatten().all(|input| input.constant().is_some()) {
             return Some(
                 Call::probe(spec, inputs, kernel)?
@@ -181,6 +200,7 @@ impl Lowering<'_> {
                     .collect(),
             );
         }
+
         let Form::Rule(rule) = operators::columnar_form(spec)? else { return self.scan(spec, &inputs) };
         let call = Call::probe(spec, inputs, kernel)?;
         self.builder.operator.clone_from(&spec.op().name);
@@ -206,7 +226,10 @@ fn row_shape(port: &Port) -> Option<(Vec<usize>, usize)> {
 fn result(terms: Vec<Term>, shape: Vec<usize>, dtype: DType, batch: Option<BatchAxis>) -> Option<Symbol> {
     let is_supported =
         matches!(dtype, DType::F32 | DType::F64 | DType::I64 | DType::I32 | DType::Bool | DType::Str);
-    (is_supported && terms.len() == shape.iter().product::<usize>()).then_some(())?;
+    if !is_supported || terms.len() != shape.iter().product::<usize>() {
+        return None;
+    }
+
     match terms.iter().map(Term::constant).collect() {
         Some(values) if batch.is_none() && dtype != DType::Str => {
             Some(Symbol::of_constant(Arc::new(Tensor {

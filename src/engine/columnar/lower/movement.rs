@@ -1,4 +1,9 @@
-//! Rules for operators that move elements to fixed positions. None of them emits an instruction.
+//! Lowering rules for operators that move elements to fixed positions: `Concat`, `Split`, `Slice`,
+//! `Transpose` and `Tile`.
+//!
+//! A columnar program describes a tensor by one [`Term`] (a column or a constant) for each element of a row,
+//! so these rules only reorder terms and emit no instruction. Each checks that no element moves between rows,
+//! and works out where the batch axis ends up. `None` leaves the model to the interpreter.
 
 use std::sync::Arc;
 
@@ -18,6 +23,7 @@ pub(super) fn moved(
     count: usize,
     batch: Option<BatchAxis>,
 ) -> Option<Lowered> {
+    // Replace each input by a tensor of the positions of its elements in `terms`.
     let mut terms = Vec::new();
     let mut inputs = call.samples.clone();
     for (index, input) in inputs.iter_mut().enumerate().take(count) {
@@ -26,6 +32,7 @@ pub(super) fn moved(
         *input =
             Some(Arc::new(Tensor::i64(&call.input(index)?.shape[..], (first..terms.len() as i64).collect())));
     }
+
     let placed = |numbers: &Tensor| {
         Some(i64::of(numbers.view())?.iter().map(|&number| terms[number as usize]).collect())
     };
@@ -34,30 +41,41 @@ pub(super) fn moved(
 
 pub(crate) fn concat(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let batch = call.input(0)?.batch;
-    call.inputs.iter().flatten().all(|input| input.batch == batch).then_some(())?;
+    if call.inputs.iter().flatten().any(|input| input.batch != batch) {
+        return None;
+    }
     moved(builder, call, call.inputs.len(), batch)
 }
 
 pub(crate) fn split(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let input = call.input(0)?;
-    (call.ints("split", 1).is_some() && !input.is_batch_axis(call.axis(0)?)).then_some(())?;
+    if call.ints("split", 1).is_none() || input.is_batch_axis(call.axis(0)?) {
+        return None;
+    }
     moved(builder, call, 1, input.batch)
 }
 
 pub(crate) fn slice(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let input = call.input(0)?;
     // The kernel reads either the attributes or the inputs.
-    (call.inputs.len() == 1 || !call.spec.has_attribute("axes") && !call.spec.has_attribute("starts"))
-        .then_some(())?;
+    if call.inputs.len() != 1 && (call.spec.has_attribute("axes") || call.spec.has_attribute("starts")) {
+        return None;
+    }
+
     let starts = call.ints("starts", 1)?;
     let ends = call.ints("ends", 2)?;
     let axes = call.ints("axes", 3)?;
     let steps = call.ints("steps", 4)?;
+
+    // The batch axis may be listed only if the slice keeps all of it.
     for (index, range) in starts.into_iter().zip(ends).enumerate() {
         let at = axis(axes.get(index).copied().unwrap_or(index as i64), input.shape.len()).ok()?;
         let takes_all = range == (0, i64::MAX) && steps.get(index).is_none_or(|step| *step == 1);
-        (takes_all || !input.is_batch_axis(at)).then_some(())?;
+        if !takes_all && input.is_batch_axis(at) {
+            return None;
+        }
     }
+
     moved(builder, call, 1, input.batch)
 }
 
@@ -65,6 +83,7 @@ pub(crate) fn transpose(builder: &mut Builder, call: &Call<'_>) -> Option<Lowere
     let input = call.input(0)?;
     let order = call.spec.ints("perm").ok()?;
     let rank = input.shape.len();
+    // Without `perm`, the axes are reversed.
     let listed = |old| order?.iter().position(|&at| axis(at, rank) == Ok(old));
     moved(builder, call, 1, input.batch_at(|old| listed(old).unwrap_or(rank - 1 - old)))
 }
@@ -74,6 +93,7 @@ pub(crate) fn tile(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let (repeats, stated) = given_sizes(builder, call, 1)?;
     let batch = match (input.batch, stated) {
         (batch, None) => batch,
+        // A tensor that is repeated once per row gains a batch axis.
         (None, Some(axis)) if repeats[axis] == Term::Rows(1) => {
             Some(BatchAxis { axis, stride: input.shape[axis] })
         }

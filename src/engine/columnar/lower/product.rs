@@ -1,4 +1,8 @@
-//! Rules for matrix products and distances.
+//! Lowering rules for matrix products and distances.
+//!
+//! Each rule emits the instructions of a columnar program for one node ([`Call`]), on [`Term`]s: the columns
+//! or constants that hold the elements of one row. `MatMul`, `Gemm` and `Einsum` are all written as an
+//! Einstein sum and lowered by [`contract`]. `None` leaves the model to the interpreter.
 
 use super::{
     Call, Lowered,
@@ -14,9 +18,11 @@ use crate::{
 };
 
 pub(crate) fn dense(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+    // The sums run along the last axis, which must not be the batch axis.
     let rank = call.input(0)?.shape.len();
     call.lines(rank - 1..rank)?;
     let terms = call.terms(builder, 0)?;
+
     let activation = call.spec.text("activation", "").ok()?;
     let sums = match call.precision() {
         Precision::Single => builder.dense(&terms, dense_panels(call.spec)?)?,
@@ -30,6 +36,8 @@ pub(crate) fn dense(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
             )?
         }
     };
+
+    // The packed `f32` weights apply a ReLU themselves.
     match (activation, call.precision()) {
         ("", _) | ("Relu", Precision::Single) => call.gives([sums]),
         (name, precision) => call.gives([builder.math(precision).function(name, &sums)?]),
@@ -57,13 +65,19 @@ pub(crate) fn matmul(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> 
 }
 
 pub(crate) fn einsum(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
-    contract(builder, call, call.spec.text("equation", "").ok().filter(|_| call.dtype().is_float())?)
+    let equation = call.spec.text("equation", "").ok()?;
+    if !call.dtype().is_float() {
+        return None;
+    }
+    contract(builder, call, equation)
 }
 
+/// `Gemm`: `alpha * A * B + beta * C`, where `A` and `B` may be transposed.
 pub(crate) fn gemm(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let labels = |flag, plain, turned| Some(if call.spec.flag(flag, false).ok()? { turned } else { plain });
     let equation = format!("{},{}->ij", labels("transA", "ik", "ki")?, labels("transB", "kj", "jk")?);
     let Lowered { batch, mut outputs, .. } = contract(builder, call, &equation)?;
+
     let alpha = call.spec.float("alpha", 1.0).ok()?;
     let beta = call.spec.float("beta", 1.0).ok()?;
     let scaled = |math: &mut Math<'_>, terms: Vec<Term>, factor: f32| {
@@ -71,9 +85,15 @@ pub(crate) fn gemm(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     };
     let mut math = builder.math(call.precision());
     let mut result = scaled(&mut math, outputs.pop()?, alpha)?;
-    if let Some(addend) = call.input(2).filter(|_| beta != 0.0) {
-        broadcast_batch(&[(call.shape(), batch), (&addend.shape, addend.batch)], call.shape())
-            .filter(|both| *both == batch)?;
+
+    if let Some(addend) = call.input(2)
+        && beta != 0.0
+    {
+        let sum_batch =
+            broadcast_batch(&[(call.shape(), batch), (&addend.shape, addend.batch)], call.shape())?;
+        if sum_batch != batch {
+            return None;
+        }
         let terms = stretch(&math.builder.terms(addend)?, &addend.shape, call.shape())?;
         let terms = scaled(&mut math, terms, beta)?;
         result = math.binary(Binary::Add, &result, &terms)?;
@@ -96,11 +116,15 @@ impl Factor {
     /// `axes` has the position of each of the symbol's dimensions among `rank` labels.
     fn new(builder: &mut Builder, symbol: &Symbol, axes: &[usize], rank: usize) -> Option<Factor> {
         let is_diagonal = (0..axes.len()).any(|at| axes[..at].contains(&axes[at]));
-        (!is_diagonal && symbol.len() > 0).then_some(())?;
+        if is_diagonal || symbol.len() == 0 {
+            return None;
+        }
+
         let mut shape = vec![1; rank];
         let mut strides = vec![0; rank];
         for ((&axis, &size), stride) in axes.iter().zip(&symbol.shape).zip(row_major(&symbol.shape)) {
-            (shape[axis], strides[axis]) = (size, if size == 1 { 0 } else { stride });
+            shape[axis] = size;
+            strides[axis] = if size == 1 { 0 } else { stride };
         }
         Some(Factor {
             terms: builder.terms(symbol)?,
@@ -110,6 +134,7 @@ impl Factor {
         })
     }
 
+    /// The terms in row-major order of the labels in `order`, broadcast to `sizes`.
     fn arranged(&self, order: &[usize], sizes: &[usize]) -> Option<Vec<Term>> {
         reserve(picked(sizes, order).iter().product())?;
         Some(walked(&self.terms, &picked(sizes, order), &picked(&self.strides, order)))
@@ -125,15 +150,22 @@ fn contract(builder: &mut Builder, call: &Call<'_>, equation: &str) -> Option<Lo
     let left = call.input(0)?;
     let right = call.input(1)?;
     let kept = call.shape().len();
+
     let (axes, sizes) = einsum_labels(equation, &[&left.shape, &right.shape])?;
     let left = Factor::new(builder, left, &axes[0], sizes.len())?;
     let right = Factor::new(builder, right, &axes[1], sizes.len())?;
     let batch = broadcast_batch(&[(&left.shape, left.batch), (&right.shape, right.batch)], &sizes)?;
+
     // The plan sums over a label that only one operand has before it multiplies, and does not broadcast named
     // labels.
     let is_broadcast = |axis| left.batch != right.batch && axes.iter().all(|own| own.contains(&axis));
     let keeps_rows = |BatchAxis { axis, .. }| axis < kept && !(call.name() == "Einsum" && is_broadcast(axis));
-    (batch.is_none_or(keeps_rows) && left.shape[kept..] == right.shape[kept..]).then_some(())?;
+    if !batch.is_none_or(keeps_rows) || left.shape[kept..] != right.shape[kept..] {
+        return None;
+    }
+
+    // Group the output labels by the operands that have them. Those of both number the matrices, those of the
+    // left one form the rows, and those of the right one the columns.
     let held_by = |who| {
         (0..kept).filter(|&axis| (left.shape[axis] > 1, right.shape[axis] > 1) == who).collect::<Vec<_>>()
     };
@@ -141,13 +173,17 @@ fn contract(builder: &mut Builder, call: &Call<'_>, equation: &str) -> Option<Lo
     let rows = held_by((true, false));
     let columns = held_by((false, true));
     let inner: Vec<usize> = (kept..sizes.len()).collect();
+
     let left = left.arranged(&[&shared[..], &rows, &inner].concat(), &sizes)?;
     let right = right.arranged(&[&shared[..], &inner, &columns].concat(), &sizes)?;
     let shape = [&rows, &inner, &columns].map(|axes| picked(&sizes, axes).iter().product());
     let products = multiply(&mut builder.math(call.precision()), &left, &right, shape)?;
+
     let order = [shared, rows, columns].concat();
     let mut strides = vec![0; kept];
-    order.iter().zip(row_major(&picked(&sizes, &order))).for_each(|(&axis, stride)| strides[axis] = stride);
+    for (&axis, stride) in order.iter().zip(row_major(&picked(&sizes, &order))) {
+        strides[axis] = stride;
+    }
     Some(Lowered::new(batch, [walked(&products, &sizes[..kept], &strides)]))
 }
 
@@ -165,6 +201,8 @@ fn multiply(
             pairs.map(|(terms, weights)| math.multiply(terms, weights, columns, &[])).collect();
         return Some(products?.concat());
     }
+
+    // Only the right factor can be packed, so compute the transpose of the product, with the factors swapped.
     if values(left).is_some() {
         let turned = multiply(
             math,

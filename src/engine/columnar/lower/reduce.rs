@@ -1,4 +1,9 @@
-//! Rules for reductions and normalisations within a row.
+//! Lowering rules for reductions and normalisations within a row.
+//!
+//! Each rule emits the instructions of a columnar program for one node ([`Call`]), on [`Term`]s: the columns
+//! or constants that hold the elements of one row. The reduced axes are described as [`Lines`], the runs of
+//! elements that are combined. A reduction along the batch axis would mix rows, so it gives `None`, which
+//! leaves the model to the interpreter.
 
 use std::ops::Range;
 
@@ -20,7 +25,12 @@ fn remaining_batch(call: &Call<'_>, axes: Range<usize>) -> Option<BatchAxis> {
 pub(crate) fn reduce(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let listed = call.axes(call.input(0)?.shape.len())?;
     let axes = *listed.first()?..listed.last()? + 1;
-    let lines = call.lines(axes.clone()).filter(|_| axes.len() == listed.len())?;
+    let lines = call.lines(axes.clone())?;
+    // Only adjacent axes form a line: `[1, 2]` does, `[1, 3]` does not.
+    if axes.len() != listed.len() {
+        return None;
+    }
+
     let terms = call.terms(builder, 0)?;
     let result = match call.name() {
         "ReduceMax" => builder.math(Precision::holding(&terms)).reduce(Reduction::Max, &terms, lines)?,
@@ -53,25 +63,38 @@ fn reduce_floats(mut math: Math<'_>, name: &str, terms: &[Term], lines: Lines) -
     math.reduce(op, terms, lines)
 }
 
+/// `ArgMax` and `ArgMin`.
 pub(crate) fn best_index(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
-    let at = call.axis(0).filter(|_| call.spec.flag("select_last_index", false) == Ok(false))?;
+    let at = call.axis(0)?;
+    if call.spec.flag("select_last_index", false) != Ok(false) {
+        return None;
+    }
+
     let order = if call.name() == "ArgMax" { Order::Largest } else { Order::Smallest };
     let terms = call.terms(builder, 0)?;
     let indices = builder.best_index(order, &terms, call.lines(at..at + 1)?)?;
     Some(Lowered::new(remaining_batch(call, at..at + 1), [indices]))
 }
 
+/// `TopK`, if `k` is a constant.
 pub(crate) fn top(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
-    let at = call.axis(-1).filter(|_| call.input(1).is_none_or(|k| k.constant().is_some()))?;
+    let at = call.axis(-1)?;
+    if call.input(1).is_some_and(|k| k.constant().is_none()) {
+        return None;
+    }
+
     let order = if call.spec.flag("largest", true).ok()? { Order::Largest } else { Order::Smallest };
     let terms = call.terms(builder, 0)?;
     call.gives(builder.top(order, call.shape()[at], &terms, call.lines(at..at + 1)?)?)
 }
 
 pub(crate) fn cumulative_sum(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
-    ["exclusive", "reverse"].iter().all(|flag| call.spec.flag(flag, false) == Ok(false)).then_some(())?;
+    if ["exclusive", "reverse"].iter().any(|flag| call.spec.flag(flag, false) != Ok(false)) {
+        return None;
+    }
     let at = axis(*call.floats(1)?.first()? as i64, call.shape().len()).ok()?;
     let lines = call.lines(at..at + 1)?;
+
     let terms = call.terms(builder, 0)?;
     let mut sums = vec![lines.at(&terms, 0)];
     for index in 1..lines.along {
@@ -79,15 +102,19 @@ pub(crate) fn cumulative_sum(builder: &mut Builder, call: &Call<'_>) -> Option<L
             builder.math(call.precision()).binary(Binary::Add, sums.last()?, &lines.at(&terms, index))?;
         sums.push(builder.cast(&sum, call.dtype())?);
     }
+
+    // The sums are ordered by their position in the line. Restore the order of the input.
     let Lines { outer, along, inner } = lines;
     call.gives([walked(&sums.concat(), &[outer, along, inner], &[inner, outer * inner, 1])])
 }
 
 pub(crate) fn softmax(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+    // Before opset 13, a softmax covers all dimensions from `axis` on.
     let lines = match call.spec.version() {
         ..13 => call.lines(call.axis(1)?..call.shape().len())?,
         _ => call.axis(-1).and_then(|at| call.lines(at..at + 1))?,
     };
+
     let terms = call.terms(builder, 0)?;
     let mut math = builder.math(call.precision());
     call.gives([if call.name() == "Softmax" {
@@ -117,7 +144,11 @@ fn per_channel(
 
 pub(crate) fn batch_norm(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let is_one_type = call.inputs.iter().flatten().all(|input| input.dtype == call.dtype());
-    (is_one_type && !call.spec.flag("training_mode", false).ok()?).then_some(())?;
+    if !is_one_type || call.spec.flag("training_mode", false).ok()? {
+        return None;
+    }
+
+    // Inputs 1 to 4 are the scale, the bias, the mean and the variance.
     let terms = call.terms(builder, 0)?;
     let epsilon = epsilon(call)?;
     let scales = call
@@ -140,9 +171,12 @@ pub(crate) fn instance_norm(builder: &mut Builder, call: &Call<'_>) -> Option<Lo
 pub(crate) fn layer_norm(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let input = call.input(0)?;
     let lines = call.lines(call.axis(-1)?..call.shape().len())?;
-    let (_, operands) =
-        call.broadcast(builder).filter(|(batch, _)| *batch == input.batch && input.dtype == call.dtype())?;
+    let (batch, operands) = call.broadcast(builder)?;
+    if batch != input.batch || input.dtype != call.dtype() {
+        return None;
+    }
     let [terms, scale, ..] = &operands[..] else { return None };
+
     let mut math = builder.math(call.precision());
     if call.name() == "RMSNormalization" {
         let mut wide = math.builder.math(Precision::Double);
@@ -153,6 +187,7 @@ pub(crate) fn layer_norm(builder: &mut Builder, call: &Call<'_>) -> Option<Lower
         let normal = math.binary(Binary::Div, terms, &lines.spread(&root))?;
         return call.gives([math.binary(Binary::Mul, &normal, scale)?]);
     }
+
     let normal = math.standardize(terms, lines, epsilon(call)?)?;
     let scaled = math.binary(Binary::Mul, &normal, scale)?;
     call.gives([if call.spec.has(2) { math.binary(Binary::Add, &scaled, &operands[2])? } else { scaled }])
@@ -162,6 +197,7 @@ pub(crate) fn lp_norm(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered>
     let lines = call.axis(-1).and_then(|at| call.lines(at..at + 1))?;
     let terms = call.terms(builder, 0)?;
     let op = if call.spec.int("p", 2).ok()? == 1 { Reduction::L1 } else { Reduction::L2 };
+
     let mut math = builder.math(Precision::Double);
     let norms = math.reduce(op, &terms, lines)?;
     let result = math.divide_lines(&terms, &norms, lines)?;

@@ -1,4 +1,9 @@
-//! Rules for operators that read or change shapes. None of them emits an instruction.
+//! Lowering rules for operators that read or change shapes. None of them emits an instruction.
+//!
+//! A columnar program describes a tensor for a single row, by one [`Term`] per element, so a new shape
+//! changes no term. The work is to follow the batch axis, the dimension that grows with the number of rows,
+//! and to refuse a shape that would mix rows. In the value of a shape, the batch size appears as
+//! [`Term::Rows`]. `None` leaves the model to the interpreter.
 
 use super::{
     Call, Lowered,
@@ -10,6 +15,7 @@ pub(crate) fn shape(_: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let input = call.input(0)?;
     let start = call.spec.int("start", 0).ok()?;
     let start = if start < 0 { start.saturating_add(input.shape.len() as i64).max(0) } else { start };
+
     let size = |(axis, &size): (usize, &usize)| {
         if input.is_batch_axis(axis) { Term::Rows(size as u32) } else { Term::Constant(size as f64) }
     };
@@ -42,7 +48,9 @@ fn regroup(builder: &mut Builder, call: &Call<'_>, axis: Option<usize>) -> Optio
         (Some(_), Some(axis)) => {
             let run = input.row_run();
             let after = shape[axis + 1..].iter().product();
-            (run.is_multiple_of(after) && (shape[axis] * after).is_multiple_of(run)).then_some(())?;
+            if !run.is_multiple_of(after) || !(shape[axis] * after).is_multiple_of(run) {
+                return None;
+            }
             Some(BatchAxis { axis, stride: run / after })
         }
         _ => return None,
@@ -51,11 +59,19 @@ fn regroup(builder: &mut Builder, call: &Call<'_>, axis: Option<usize>) -> Optio
 }
 
 pub(crate) fn reshape(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
-    let (sizes, stated) = given_sizes(builder, call, 1).filter(|_| !call.spec.has_attribute("shape"))?;
+    let (sizes, stated) = given_sizes(builder, call, 1)?;
+    if call.spec.has_attribute("shape") {
+        return None;
+    }
+
+    // The new shape can name the batch axis in three ways: by the batch size itself, by 0, which copies the
+    // old size, or by -1, which stands for the size that is left over.
     let old = call.input(0)?.batch.map(|batch| batch.axis);
     let copied = old.filter(|&axis| sizes.get(axis) == Some(&Term::Constant(0.0)));
     let inferred = old.and(sizes.iter().position(|size| *size == Term::Constant(-1.0)));
-    (stated.is_none() || copied.is_none()).then_some(())?;
+    if stated.is_some() && copied.is_some() {
+        return None;
+    }
     regroup(builder, call, stated.or(copied).or(inferred))
 }
 
@@ -70,6 +86,7 @@ pub(crate) fn squeeze(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered>
     let input = call.input(0)?;
     let all = 0..input.shape.len();
     let mut axes = call.axes(all.len())?;
+    // Without a list of axes, every dimension of size one is removed.
     if !call.spec.has(1) && !call.spec.has_attribute("axes") {
         axes = all.clone().filter(|&axis| input.shape[axis] == 1 && !input.is_batch_axis(axis)).collect();
         if input.batch.is_some() {
@@ -77,7 +94,10 @@ pub(crate) fn squeeze(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered>
             builder.min_rows = 2;
         }
     }
-    (!axes.iter().any(|&axis| input.is_batch_axis(axis))).then_some(())?;
+    if axes.iter().any(|&axis| input.is_batch_axis(axis)) {
+        return None;
+    }
+
     let batch = input.batch_at(|old| old - axes.partition_point(|&axis| axis < old));
     let shape = all.filter(|axis| !axes.contains(axis)).map(|axis| input.shape[axis]).collect();
     Some(Lowered { shape: Some(shape), ..Lowered::new(batch, [builder.terms(input)?]) })
@@ -106,6 +126,7 @@ pub(crate) fn expand(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> 
     Some(Lowered::new(batch, [stretch(&builder.terms(input)?, &input.shape, call.shape())?]))
 }
 
+/// `ConstantOfShape`.
 pub(crate) fn fill(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let (_, axis) = given_sizes(builder, call, 0)?;
     Some(Lowered::new(made_batch(axis, call.shape()), [builder.literals(&call.results[0].data)?]))

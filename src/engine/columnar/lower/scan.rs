@@ -1,4 +1,8 @@
-//! `Scan` is unrolled: its body is lowered once for each slice.
+//! Lowers ONNX's `Scan`, a loop over the slices of its inputs that carries state from one iteration to the
+//! next.
+//!
+//! A columnar program has no control flow, so the loop is unrolled: its body is lowered once for each slice,
+//! on [`Symbol`]s, the compile-time form of tensors. `None` leaves the model to the interpreter.
 
 use super::{Lowering, result};
 use crate::{
@@ -19,19 +23,28 @@ impl Lowering<'_> {
             |name| spec.ints(name).is_ok_and(|list| list.unwrap_or_default().iter().all(|value| *value == 0));
         let options =
             ["scan_input_axes", "scan_input_directions", "scan_output_axes", "scan_output_directions"];
-        (spec.version() >= 9 && options.into_iter().all(is_default)).then_some(())?;
+        if spec.version() < 9 || !options.into_iter().all(is_default) {
+            return None;
+        }
+
         let body = spec.body("body").ok()?;
         let inputs = inputs.iter().copied().collect::<Option<Vec<_>>>()?;
         // A nested Scan would be planned again in every iteration.
-        body.graph.nodes.iter().all(|node| node.bodies().next().is_none()).then_some(())?;
+        if body.graph.nodes.iter().any(|node| node.bodies().next().is_some()) {
+            return None;
+        }
+
+        // The node's own inputs are the initial states, followed by the tensors that it scans.
         let (initial, scanned) =
             inputs[..body.own].split_at(body.own - spec.int("num_scan_inputs", 0).ok()? as usize);
         let rounds = *scanned.first()?.shape.first()?;
-        scanned
-            .iter()
-            .all(|input| input.shape.first() == Some(&rounds) && !input.is_batch_axis(0))
-            .then_some(())?;
+        if scanned.iter().any(|input| input.shape.first() != Some(&rounds) || input.is_batch_axis(0)) {
+            return None;
+        }
         self.rounds_left = self.rounds_left.checked_sub(rounds)?;
+
+        // The body takes the states, one slice of each scanned tensor, and the values that it captures from
+        // the outer graph. It returns the new states, and one slice of each further output.
         let plan = plan::build(&body.graph, self.options, self.cache).ok()?;
         let mut states: Vec<Symbol> = initial.iter().map(|state| state.copy()).collect::<Option<_>>()?;
         let mut collected = vec![Vec::new(); body.graph.outputs.len() - initial.len()];
@@ -40,11 +53,11 @@ impl Lowering<'_> {
             let captured = body.captures.iter().map(|&capture| inputs[capture].copy());
             states.extend(slices.chain(captured).collect::<Option<Vec<_>>>()?);
             states = self.graph(&body.graph, &plan, states).ok()?;
-            collected
-                .iter_mut()
-                .zip(states.drain(initial.len()..))
-                .for_each(|(all, output)| all.push(output));
+            for (slices, output) in collected.iter_mut().zip(states.drain(initial.len()..)) {
+                slices.push(output);
+            }
         }
+
         states
             .into_iter()
             .map(Some)
@@ -53,6 +66,7 @@ impl Lowering<'_> {
     }
 }
 
+/// The slice at `index` along the first dimension.
 fn slice(symbol: &Symbol, index: usize) -> Symbol {
     let shape = symbol.shape[1..].to_vec();
     let len: usize = shape.iter().product();
@@ -67,9 +81,13 @@ fn slice(symbol: &Symbol, index: usize) -> Symbol {
     Symbol { dtype: symbol.dtype, shape, batch: symbol.batch_at(|old| old - 1), content }
 }
 
+/// Joins slices of one shape along a new first dimension.
 fn stack(builder: &mut Builder, slices: &[Symbol]) -> Option<Symbol> {
     let first = slices.first()?;
-    slices.iter().all(|slice| slice.shape == first.shape && slice.batch == first.batch).then_some(())?;
+    if slices.iter().any(|slice| slice.shape != first.shape || slice.batch != first.batch) {
+        return None;
+    }
+
     let terms: Vec<_> = slices.iter().map(|slice| builder.terms(slice)).collect::<Option<_>>()?;
     result(
         terms.concat(),

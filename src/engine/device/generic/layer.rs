@@ -1,4 +1,5 @@
-//! The layers of neural networks.
+//! Maps each neural network [`Layer`] (convolution, pooling, normalisation and so on) to the function of a
+//! burn backend that computes it.
 
 #[cfg(feature = "media")]
 use burn_backend::ops::{
@@ -12,7 +13,8 @@ use burn_backend::{
 
 use crate::device::{Layer, Window};
 
-/// `input` returns the input with a given index, if it is present.
+/// Computes a layer. `input` returns the input with a given index, if it is present. The result is `None` if
+/// a required input is missing, or burn has no function for this number of dimensions.
 pub(super) fn apply<B: Backend>(
     op: Layer<'_>,
     input: &dyn Fn(usize) -> Option<FloatTensor<B>>,

@@ -1,4 +1,7 @@
-//! Element-wise primitives and reductions.
+//! Maps the engine's element-wise primitives and reductions to the functions of a burn backend.
+//!
+//! burn has separate functions for float, integer and boolean tensors. `None` means that it has none for this
+//! operation on this kind of tensor. `bools` is the device's representation of boolean results.
 
 use burn_backend::{Backend, BoolDType, DType, IntDType, TensorMetadata, tensor::FloatTensor};
 

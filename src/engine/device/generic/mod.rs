@@ -1,7 +1,11 @@
-//! [`Device`] for any burn backend: the only code of the engine that is generic over one.
+//! Implements [`Device`], the engine's object-safe set of tensor primitives, for any backend of the burn
+//! library. This is the only code of the engine that is generic over a backend.
 //!
-//! Provided methods of burn's traits are compiled into this crate. Sorting is not used for that reason among
-//! others: it would be instantiated for 96 pairs of element and index types.
+//! Each method downcasts its type-erased [`Handle`]s, calls burn's function for their kind (float, integer or
+//! boolean), and erases the type of the result. `None` means that there is no such function.
+//!
+//! The provided methods of burn's traits are compiled into this crate. That is one reason why burn's sorting
+//! is not used: it would be instantiated for 96 pairs of element and index types.
 
 mod layer;
 mod math;
@@ -182,6 +186,7 @@ impl<B: Backend> Device for Burn<B> {
                 Bool(x) => bools.push(x),
             }
         }
+
         let result: Primitive<B> = match (floats.len(), ints.len(), bools.len()) {
             (1.., 0, 0) => Float(B::float_cat(floats, axis)),
             (0, 1.., 0) => Int(B::int_cat(ints, axis)),

@@ -1,4 +1,9 @@
-//! The AVX-512 kernel, with 16 rows per vector.
+//! The AVX-512 kernel of QuickScorer, which finds the leaves that 64 rows reach in a small decision tree.
+//!
+//! Leaves are numbered from left to right. Every split is evaluated for all rows, 16 per vector, and a row
+//! that goes right *strikes* the leaves of the left subtree from its bitmask. The row's leaf is the first
+//! that is not struck. A lane has 32 bits, so the up to 64 leaves are handled in two halves. The result is
+//! the leaf's *payload*, a weight or an index that its cell stores in place of a threshold.
 
 use std::arch::x86_64::{__m512, __m512i, _CMP_NLE_UQ};
 
@@ -53,12 +58,15 @@ impl<X: Scalar, I: Index> NullaryFnOnce for Reach<'_, X, I> {
             *kept = single(self.cells[usize::from(*leaf)].threshold);
         }
         let [first, second, third, fourth]: [__m512; LEAVES / 16] = cast(kept);
+
         let [low, high] = self.tree.halves;
         let struck = self.strike(low);
         let mut reached = [avx._mm512_setzero_ps(); REGISTERS];
         for (reached, struck) in reached.iter_mut().zip(struck) {
             *reached = self.pick(struck, first, second);
         }
+
+        // A row for which all of the first 32 leaves are struck ends in the second half.
         if self.tree.leaves.len() > 32 {
             let all = avx._mm512_set1_epi32(-1);
             for ((reached, low), high) in reached.iter_mut().zip(struck).zip(self.strike(high)) {
@@ -94,6 +102,7 @@ impl<X: Scalar, I: Index> Reach<'_, X, I> {
     #[inline(always)]
     fn pick(&self, struck: __m512i, first: __m512, second: __m512) -> __m512 {
         let avx = self.simd.avx512f;
+        // `!struck & (struck + 1)` isolates the lowest bit that is not set.
         let next = avx._mm512_add_epi32(struck, avx._mm512_set1_epi32(1));
         let leaf = avx._mm512_andnot_si512(struck, next);
         let above = self.simd.avx512cd._mm512_lzcnt_epi32(leaf);

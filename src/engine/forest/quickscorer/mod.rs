@@ -81,9 +81,11 @@ impl SmallTrees {
     pub(super) fn push<X: Scalar, I: Index>(&mut self, cells: &[Cell<X, I>]) {
         let is_of_use = X::as_f32::<0>(&[]).is_some() && avx512::is_at_hand();
         let mut seen = Seen::default();
+        // Cell indices are stored as bytes, so a small tree also has at most 256 cells.
         if !is_of_use || cells.len() > 1 << u8::BITS || seen.below(cells, 0).is_none() {
             return self.sizes.push(Size::default());
         }
+
         let mut size = Size { leaves: seen.leaves.len() as u8, splits: [0; 2] };
         for (half, count) in size.splits.iter_mut().enumerate() {
             let lefts = seen.splits.iter().map(|(split, left)| (*split, (left >> (32 * half)) as u32));
@@ -93,6 +95,7 @@ impl SmallTrees {
                 *count += 1;
             }
         }
+
         self.leaves.extend(seen.leaves);
         self.sizes.push(size);
     }

@@ -8,9 +8,13 @@ use super::super::{super::operators::ALIGN, Attribute, Graph, Node, OpName, Type
 /// The first opset with numpy-style broadcasting.
 const NUMPY: i64 = 7;
 
+/// Inserts an `Align` node before the second operand of each node that broadcasts in the legacy way.
 pub(super) fn align(graph: &mut Graph) {
     for mut node in std::mem::take(&mut graph.nodes) {
-        node.bodies_mut().for_each(|body| align(&mut body.graph));
+        for body in node.bodies_mut() {
+            align(&mut body.graph);
+        }
+
         if let Some(at) = axis(&node)
             && let [first, second @ Some(_)] = node.inputs[..]
         {
@@ -35,7 +39,7 @@ fn axis(node: &Node) -> Option<i64> {
         return None;
     }
     match node.op.parts() {
-        // One slope for each channel.
+        // PRelu has one slope for each channel, and the channels are on axis 1.
         ("ai.onnx", "PRelu") => Some(1),
         (
             "ai.onnx",

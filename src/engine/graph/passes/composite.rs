@@ -1,7 +1,9 @@
 //! Restores Gelu and LayerNormalization, which exporters spell out in arithmetic for operator sets before 20
 //! and 17.
 //!
-//! Only the last node of a pattern is replaced. The others become dead, unless something else reads them.
+//! The pass tries each node as the end of such a pattern, and replaces a match by the single operator, so
+//! that one kernel does the work of several. Only the last node of a pattern is replaced. The others become
+//! dead, unless something else reads them.
 
 use std::{collections::BTreeMap, f32::consts::SQRT_2};
 
@@ -27,8 +29,10 @@ pub(super) fn restore(graph: &mut Graph) {
     }
 }
 
+/// Turns `node` into another standard operator with these inputs and no attributes. It keeps its outputs.
 fn replace(node: &mut Node, (name, version): (&str, i64), inputs: &[ValueId]) {
-    (node.op.name, node.version) = (name.to_owned(), version);
+    node.op.name = name.to_owned();
+    node.version = version;
     node.inputs = inputs.iter().copied().map(Some).collect();
     node.attributes = BTreeMap::new();
 }
@@ -36,6 +40,7 @@ fn replace(node: &mut Node, (name, version): (&str, i64), inputs: &[ValueId]) {
 /// Matches expressions from their result backwards. Each method returns the operands if `value` has its form.
 struct Matcher<'g> {
     graph: &'g Graph,
+    /// For each value, the index of the node that produces it.
     givers: &'g [Option<usize>],
 }
 
@@ -47,6 +52,7 @@ impl Matcher<'_> {
             Some([a, b]) => [a, b, right],
             None => self.operands(right, "Mul").map(|[b, c]| [left, b, c])?,
         };
+
         let gated = |[gate, x, half]: [ValueId; 3]| {
             (self.scalar(half) == Some(0.5) && self.gate(gate) == Some(x)).then_some(x)
         };
@@ -77,10 +83,13 @@ impl Matcher<'_> {
             None => node.version < 18 && node.attributes.get("axes") == Some(&Attribute::Ints(vec![-1])),
         };
         let is_kept = matches!(node.attributes.get("keepdims"), None | Some(Attribute::Int(1)));
-        node.inputs.first().copied()?.filter(|_| is_last && is_kept)
+        if !is_last || !is_kept {
+            return None;
+        }
+        node.inputs.first().copied().flatten()
     }
 
-    /// A binary operator whose second operand is this scalar.
+    /// Matches the binary operator `name` with `scalar` as its second operand, and returns the first operand.
     fn with(&self, value: ValueId, name: &str, scalar: f32) -> Option<ValueId> {
         let [x, constant] = self.operands(value, name)?;
         (self.scalar(constant)? == scalar).then_some(x)
@@ -94,11 +103,13 @@ impl Matcher<'_> {
         }
     }
 
+    /// The inputs of the node that produces `value`, if it is the operator `name` with exactly `N` inputs.
     fn operands<const N: usize>(&self, value: ValueId, name: &str) -> Option<[ValueId; N]> {
         let inputs: Option<Vec<_>> = self.giver(value, name)?.inputs.iter().take(N + 1).copied().collect();
         inputs?.try_into().ok()
     }
 
+    /// The node that produces `value`, if it is the standard operator `name`.
     fn giver(&self, value: ValueId, name: &str) -> Option<&Node> {
         let node = &self.graph.nodes[(*self.givers.get(value.index())?)?];
         (node.op.parts() == ("ai.onnx", name)).then_some(node)

@@ -1,5 +1,10 @@
 //! Fuses a Conv with constant filters and the operators after it: BatchNormalization with constant
 //! parameters, Relu, and a MaxPool whose strides equal its kernel shape.
+//!
+//! Each of those would otherwise make another pass over the whole tensor. The Conv becomes the engine's
+//! internal operator [`CONV`], whose attributes tell its kernel what else to do. A node is absorbed only if
+//! it is the sole reader of the convolution's result. The convolution takes over its outputs, and nodes
+//! without outputs are removed at the end.
 
 use super::{
     super::{
@@ -24,6 +29,7 @@ pub(super) fn fuse(graph: &mut Graph) {
             node.attributes.retain(|name, _| !MADE.contains(&name.as_str()));
         }
     }
+
     let mut readers = Readers::new(graph);
     for index in 0..graph.nodes.len() {
         if graph.nodes[index].op.parts() == CONV {
@@ -37,26 +43,36 @@ pub(super) fn fuse(graph: &mut Graph) {
             }
         }
     }
+
+    // The layout between two convolutions can be chosen only once both have their kernels.
     for index in 0..graph.nodes.len() {
         connect(graph, index, &readers);
     }
+
     graph.nodes.retain(|node| !node.outputs.is_empty());
 }
 
 /// Whether the node is a Conv with constant filters that can be packed, and no bias or a constant one per
 /// filter.
 fn is_packed(graph: &Graph, node: &Node) -> bool {
+    if node.op.parts() != ("ai.onnx", "Conv") {
+        return false;
+    }
+
     let constant = |input: usize| graph.constant(node.inputs.get(input).copied().flatten()?);
-    let Some(filters) = constant(1).filter(|_| node.op.parts() == ("ai.onnx", "Conv")) else { return false };
+    let Some(filters) = constant(1) else { return false };
     let groups = match node.attributes.get("group") {
         Some(Attribute::Int(groups)) => usize::try_from(*groups).unwrap_or(0),
         _ => 1,
     };
-    packs(filters, groups)
-        && match node.inputs.get(2) {
-            None | Some(None) => true,
-            Some(_) => constant(2).is_some_and(|bias| bias.shape == filters.shape[..1]),
-        }
+    if !packs(filters, groups) {
+        return false;
+    }
+
+    match node.inputs.get(2) {
+        None | Some(None) => true,
+        Some(_) => constant(2).is_some_and(|bias| bias.shape == filters.shape[..1]),
+    }
 }
 
 /// Folds a following BatchNormalization into each filter's weights and bias.
@@ -68,6 +84,7 @@ fn normalize(graph: &mut Graph, index: usize, readers: &mut Readers) {
     if next.op.parts() != ("ai.onnx", "BatchNormalization") || next.inputs[0] != node.outputs[0] || trains {
         return;
     }
+
     let epsilon = match next.attributes.get("epsilon") {
         Some(Attribute::Float(epsilon)) => f64::from(*epsilon),
         _ => 1e-5,
@@ -85,6 +102,9 @@ fn normalize(graph: &mut Graph, index: usize, readers: &mut Readers) {
         return;
     }
     let bias = node.inputs.get(2).and_then(|bias| floats(*bias));
+
+    // The normalisation computes `(y - mean) * s + shift`, with `s = scale / sqrt(variance + epsilon)`. So
+    // the weights are multiplied by `s`, and the bias becomes `(bias - mean) * s + shift`.
     let scale = |filter: usize| f64::from(scale[filter]) / (f64::from(variance[filter]) + epsilon).sqrt();
     if budget::hold(size_of_val(&weights[..])).is_err() {
         return;
@@ -98,16 +118,19 @@ fn normalize(graph: &mut Graph, index: usize, readers: &mut Readers) {
         (from * scale(filter) + f64::from(shift[filter])) as f32
     });
     let bias: Vec<f32> = bias.collect();
+
     // After an overflow the fused result would differ from that of the two operators.
     if weights.iter().chain(&bias).any(|value| !value.is_finite()) {
         return;
     }
+
     let input = node.inputs[0];
     let name = node.name.clone();
     let weights = Tensor::f32(filters.shape.clone(), weights);
     let constants = [("weights", weights), ("bias", Tensor::f32([count], bias))];
     let constants =
         constants.map(|(what, tensor)| Some(graph.add_constant(format!("{name}/{what}"), tensor)));
+    // `readers` is indexed by value, so it needs entries for the two new constants.
     readers.0.extend([None; 2]);
     graph.nodes[index].inputs = [vec![input], constants.to_vec()].concat();
     join(graph, index, reader);
@@ -128,9 +151,11 @@ fn is_tiled(graph: &Graph, node: &Node) -> bool {
 /// Uses the channel-blocked layout for the tensor between two tiled convolutions.
 fn connect(graph: &mut Graph, index: usize, readers: &Readers) {
     let is_tiled = |node: &Node| node.attributes.contains_key("tiled");
-    let Some(reader) = readers.of(&graph.nodes[index]).filter(|_| is_tiled(&graph.nodes[index])) else {
+    let Some(reader) = readers.of(&graph.nodes[index]) else { return };
+    if !is_tiled(&graph.nodes[index]) {
         return;
-    };
+    }
+
     let next = &graph.nodes[reader];
     let filters = next.inputs.get(1).and_then(|filters| graph.constant((*filters)?));
     if is_tiled(next) && filters.is_some_and(|filters| takes_blocks(filters)) {
@@ -139,6 +164,7 @@ fn connect(graph: &mut Graph, index: usize, readers: &Readers) {
     }
 }
 
+/// Sets the internal boolean attribute `what` on node `index`.
 fn mark(graph: &mut Graph, index: usize, what: &str) {
     graph.nodes[index].attributes.insert(what.to_owned(), Attribute::Int(1));
 }
@@ -187,6 +213,7 @@ fn side_by_side(node: &Node) -> Option<Vec<i64>> {
     };
     let is_zero = |name: &str| matches!(node.attributes.get(name), None | Some(Attribute::Int(0)));
     let shape = ints("kernel_shape").filter(|shape| ints("strides") == Some(*shape))?;
+
     let is_padded = match node.attributes.get("auto_pad") {
         Some(Attribute::Text(how)) => !["", "NOTSET", "VALID"].contains(&how.as_str()),
         _ => false,

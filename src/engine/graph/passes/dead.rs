@@ -1,12 +1,19 @@
-//! Dead code elimination: removes unused nodes and constants.
+//! Dead code elimination: removes the nodes and constants that no output of the graph depends on.
+//!
+//! Other passes rely on it: they replace only the last node of a pattern, and leave the rest unused.
 
 use super::super::{Graph, body};
 
 pub(super) fn remove(graph: &mut Graph) {
+    // Subgraphs come first, because a value that they no longer capture may become dead in this graph.
     for node in &mut graph.nodes {
-        node.bodies_mut().for_each(|body| remove(&mut body.graph));
+        for body in node.bodies_mut() {
+            remove(&mut body.graph);
+        }
         body::prune(node);
     }
+
+    // The nodes are in topological order, so one backward sweep finds all that the outputs depend on.
     let mut read = vec![false; graph.values.len()];
     for output in &graph.outputs {
         read[output.value.index()] = true;
@@ -20,10 +27,15 @@ pub(super) fn remove(graph: &mut Graph) {
             }
         }
     }
+
     let mut alive = alive.into_iter();
     graph.nodes.retain(|_| alive.next().unwrap_or(false));
-    for (value, read) in graph.values.iter_mut().zip(read) {
-        value.constant.take_if(|_| !read);
+
+    // Values are identified by their index, so a dead one keeps its entry and only releases its tensor.
+    for (value, is_read) in graph.values.iter_mut().zip(read) {
+        if !is_read {
+            value.constant = None;
+        }
     }
 }
 

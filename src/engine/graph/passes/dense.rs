@@ -1,4 +1,9 @@
 //! Fuses a matrix product with constant weights, a constant bias and an activation into one dense layer.
+//!
+//! First each suitable MatMul and Gemm becomes the engine's internal operator [`DENSE`], which computes
+//! `activation(x * weights + bias)` in one kernel. Then each layer absorbs an Add and an activation that
+//! follow it, if nothing else reads the intermediate result. The layer takes over the outputs of an absorbed
+//! node, and nodes without outputs are removed at the end.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -16,6 +21,7 @@ pub(super) fn fuse(graph: &mut Graph) {
             _ => {}
         }
     }
+
     let mut readers = Readers::new(graph);
     for index in 0..graph.nodes.len() {
         if graph.nodes[index].op.parts() == DENSE {
@@ -23,6 +29,7 @@ pub(super) fn fuse(graph: &mut Graph) {
             activate(graph, index, &mut readers);
         }
     }
+
     graph.nodes.retain(|node| !node.outputs.is_empty());
 }
 
@@ -47,6 +54,7 @@ impl Readers {
     }
 }
 
+/// Turns `node` into a dense layer with the inputs `x`, the weights, and optionally a bias.
 fn layer(node: &mut Node, inputs: Vec<Option<ValueId>>) {
     node.op = OpName { domain: DENSE.0.to_owned(), name: DENSE.1.to_owned() };
     node.inputs = inputs;
@@ -59,6 +67,7 @@ fn matrix(graph: &Graph, input: Option<ValueId>) -> Option<&Tensor> {
     (tensor.shape.len() == 2 && tensor.dtype().is_float()).then_some(tensor)
 }
 
+/// Converts a MatMul to a dense layer, if only its second operand is a constant matrix.
 fn product(graph: &mut Graph, index: usize) {
     let [Some(x), weights] = graph.nodes[index].inputs[..] else { return };
     if matrix(graph, weights).is_some() && graph.constant(x).is_none() {
@@ -69,6 +78,8 @@ fn product(graph: &mut Graph, index: usize) {
 /// A cache of prepared Gemm weights, keyed by `B`, `transB` and `alpha`. Several nodes may share them.
 type Factors = HashMap<(ValueId, bool, u32), ValueId>;
 
+/// Converts a Gemm, `alpha * A * B + beta * C`, to a dense layer if `B` and `C` are constants. The factors
+/// and the transposition of `B` are applied to the constants now, instead of in each run.
 fn gemm(graph: &mut Graph, index: usize, factors: &mut Factors) {
     let node = &graph.nodes[index];
     let flag = |name: &str| matches!(node.attributes.get(name), Some(Attribute::Int(value)) if *value != 0);
@@ -83,6 +94,7 @@ fn gemm(graph: &mut Graph, index: usize, factors: &mut Factors) {
     if flag("transA") || graph.constant(x).is_some() {
         return;
     }
+
     let turn = flag("transB");
     let alpha = factor("alpha");
     let beta = factor("beta");
@@ -94,6 +106,7 @@ fn gemm(graph: &mut Graph, index: usize, factors: &mut Factors) {
             _ => return,
         },
     };
+
     let name = node.name.clone();
     let weights = match factors.get(&(id, turn, alpha.to_bits())) {
         Some(made) => *made,
@@ -106,6 +119,7 @@ fn gemm(graph: &mut Graph, index: usize, factors: &mut Factors) {
             made
         }
     };
+
     let mut inputs = vec![Some(x), Some(weights)];
     if let Some(bias) = bias {
         inputs.push(Some(graph.add_constant(format!("{name}/bias"), bias)));
@@ -129,6 +143,7 @@ fn row(bias: &Tensor, columns: usize) -> Option<Tensor> {
     Some(Tensor { shape: vec![columns], data })
 }
 
+/// The transpose of a float matrix.
 fn turned(matrix: &Tensor) -> Tensor {
     let rows = matrix.shape[0];
     let columns = matrix.shape[1];
@@ -158,6 +173,7 @@ fn add_bias(graph: &mut Graph, index: usize, readers: &mut Readers) {
     if sum.op.parts() != ("ai.onnx", "Add") || sum.inputs.len() != 2 {
         return;
     }
+
     let other = sum.inputs.iter().copied().flatten().find(|input| Some(*input) != node.outputs[0]);
     let Some(bias) = other.and_then(|other| graph.constant(other)) else { return };
     let columns = graph.constant(weights).map_or(0, |weights| weights.shape[1]);
@@ -165,11 +181,16 @@ fn add_bias(graph: &mut Graph, index: usize, readers: &mut Readers) {
     if bias.shape.last() != Some(&columns) {
         return;
     }
+
+    // Adding a `[1, columns]` bias to a vector gives a matrix. The attribute `wide` tells the layer to do the
+    // same.
     let wide = bias.shape.len() == 2;
     let Some(bias) = row(bias, columns) else { return };
     let name = format!("{}/bias", node.name);
     let bias = graph.add_constant(name, bias);
+    // `readers` is indexed by value, so it needs an entry for the new constant.
     readers.0.push(None);
+
     let outputs = std::mem::take(&mut graph.nodes[reader].outputs);
     let node = &mut graph.nodes[index];
     node.inputs.push(Some(bias));
@@ -184,6 +205,7 @@ fn activate(graph: &mut Graph, index: usize, readers: &mut Readers) {
         ("ai.onnx", name @ ("Relu" | "Sigmoid" | "Tanh")) => name.to_owned(),
         _ => return,
     };
+
     let outputs = std::mem::take(&mut graph.nodes[reader].outputs);
     let node = &mut graph.nodes[index];
     node.attributes.insert("activation".to_owned(), Attribute::Text(name));

@@ -1,5 +1,8 @@
-//! Rewrites the squared distances of exported k-means models. The exported form `|c|² + (|x|² - 2xc)` suffers
-//! from cancellation near a centre, so they are computed from the differences instead, as scikit-learn does.
+//! Rewrites the squared distances of exported k-means models.
+//!
+//! The exporter writes the distance of a row `x` from a centre `c` as `|c|² + (|x|² - 2xc)`, which suffers
+//! from cancellation near a centre. This pass replaces the outer sum by the operator CDist, which computes
+//! the distances from the differences instead, as scikit-learn does.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +23,7 @@ pub(super) fn restore(graph: &mut Graph) {
     }
 }
 
-/// Matches the exported pattern at a node, and returns its rows and centres.
+/// Matches `Add(|c|², Add(ReduceSumSquare(x), Gemm(x, c)))` at node `index`, and returns `x` and `c`.
 fn measured(graph: &Graph, givers: &[Option<usize>], index: usize) -> Option<(ValueId, ValueId)> {
     let giver = |value: ValueId| givers[value.index()].map(|giver| &graph.nodes[giver]);
     let (squares, rest) = pair(&graph.nodes[index], "Add")?;
@@ -29,23 +32,28 @@ fn measured(graph: &Graph, givers: &[Option<usize>], index: usize) -> Option<(Va
     let products = giver(products)?;
     let rows = own.inputs.first().copied()??;
     let centres = products.inputs.get(1).copied()??;
+
+    // As the bias of the Gemm, the exporter passes the rows' squares times zero.
+    let is_zero = |bias: ValueId| {
+        let factors = giver(bias).and_then(|node| pair(node, "Mul"));
+        let zero = factors.and_then(|(_, zero)| graph.constant(zero));
+        zero.is_some_and(|zero| zero.data == Data::F32(vec![0.0]))
+    };
     let is_own = own.op.parts() == ("ai.onnx", "ReduceSumSquare") && each_row(graph, own);
     let is_products = products.op.parts() == ("ai.onnx", "Gemm")
         && products.inputs[0] == Some(rows)
         && products.attributes.get("alpha") == Some(&Attribute::Float(-2.0))
         && products.attributes.get("transB") == Some(&Attribute::Int(1))
         && matches!(products.attributes.get("transA"), None | Some(Attribute::Int(0)))
-        // The exporter adds the rows' squares times zero.
-        && products.inputs.get(2).copied().flatten().is_none_or(|bias| {
-            let zero = giver(bias).and_then(|node| pair(node, "Mul")).and_then(|(_, zero)| graph.constant(zero));
-            zero.is_some_and(|zero| zero.data == Data::F32(vec![0.0]))
-        });
+        && products.inputs.get(2).copied().flatten().is_none_or(is_zero);
+
     // Charge the work: any number of nodes may share the same centres.
     let fits = budget::work(graph.constant(centres)?.data.len()).is_ok()
         && are_squares(graph.constant(squares)?, graph.constant(centres)?);
     (is_own && is_products && fits).then_some((rows, centres))
 }
 
+/// The two operands of `node`, if it is the standard binary operator `name`.
 fn pair(node: &Node, name: &str) -> Option<(ValueId, ValueId)> {
     match node.inputs[..] {
         [Some(first), Some(second)] if node.op.parts() == ("ai.onnx", name) => Some((first, second)),
@@ -69,6 +77,7 @@ fn are_squares(squares: &Tensor, centres: &Tensor) -> bool {
     else {
         return false;
     };
+
     let is_square = |(square, centre): (&f32, &[f32])| {
         let exact: f64 = centre.iter().map(|value| f64::from(*value).powi(2)).sum();
         (f64::from(*square) - exact).abs() <= 1e-5 * exact

@@ -1,4 +1,7 @@
-//! Constant folding.
+//! Constant folding: a node whose inputs are all constants is evaluated once, at load time, and removed.
+//!
+//! The nodes are in topological order, so one sweep folds whole chains. Subgraphs are simplified during the
+//! same sweep, because by then it is known which of the values that they read from outside are constants.
 
 use std::sync::Arc;
 
@@ -8,9 +11,11 @@ use super::super::{
     compute::compute,
 };
 
-/// Folds constants as far as the budget allows. The remaining nodes are computed in each run.
+/// Folds constants as far as the budget of memory and work for loading allows. The remaining nodes are
+/// computed in each run.
 pub(super) fn fold(graph: &mut Graph, options: &Options) -> Result<(), Error> {
     let mut nodes = std::mem::take(&mut graph.nodes);
+    // `retain_mut` cannot stop early, so after the first error it keeps all remaining nodes untouched.
     let mut failed = None;
     nodes.retain_mut(|node| {
         if failed.is_none()
@@ -18,13 +23,16 @@ pub(super) fn fold(graph: &mut Graph, options: &Options) -> Result<(), Error> {
         {
             failed = Some(error);
         }
+
         let constant = node.inputs.iter().flatten().all(|input| graph.constant(*input).is_some());
         if !constant || failed.is_some() {
             return true;
         }
+
         let input = |input: &Option<_>| input.and_then(|input| graph.constant(input)).cloned();
         let inputs: Vec<Option<Arc<Tensor>>> = node.inputs.iter().map(input).collect();
         match compute(graph, node, &inputs, options) {
+            // The node exceeds the budget.
             Ok(None) => true,
             Ok(Some(tensors)) => {
                 for (output, tensor) in node.outputs.iter().zip(tensors) {
@@ -40,6 +48,7 @@ pub(super) fn fold(graph: &mut Graph, options: &Options) -> Result<(), Error> {
             }
         }
     });
+
     graph.nodes = nodes;
     failed.map_or(Ok(()), Err)
 }

@@ -1,5 +1,10 @@
 //! Keeps `f16` intermediates in `f32` between operators that compute in `f32`, also across operators that
 //! only move data. This avoids rounding values that the model does not output.
+//!
+//! Below, *wide* means `f32` and *narrow* means `f16`. An operator that moves data, such as Transpose,
+//! outputs the type that it reads, so its values form a group that is retyped as a whole. A group becomes
+//! wide if each of its values can be produced as `f32`, and none is read by something that needs `f16`, such
+//! as an output of the graph.
 
 use super::super::{
     super::{
@@ -15,27 +20,37 @@ pub(super) fn keep_wide(graph: &mut Graph, options: &Options) {
     if !graph.values.iter().any(|value| value.kind == HALF) {
         return;
     }
+
     let mut groups = Groups::new(graph);
     for node in &graph.nodes {
         let given = halves(graph, node, false);
         let read = halves(graph, node, true);
         if widens(&Spec::new(graph, node, options)) {
-            given.for_each(|value| groups.given_wide[value] = true);
+            for value in given {
+                groups.given_wide[value] = true;
+            }
         } else if node.bodies().next().is_none()
             && given.clone().next().is_some()
             && read.clone().next().is_some()
         {
             // Data movement preserves the type, so the inputs and outputs are widened together or not at all.
             let all: Vec<usize> = given.clone().chain(read).collect();
-            all.windows(2).for_each(|pair| groups.join(pair[0], pair[1]));
-            given.for_each(|value| groups.given_wide[value] = true);
+            for pair in all.windows(2) {
+                groups.join(pair[0], pair[1]);
+            }
+            for value in given {
+                groups.given_wide[value] = true;
+            }
         } else {
-            read.for_each(|value| groups.read_narrow[value] = true);
+            for value in read {
+                groups.read_narrow[value] = true;
+            }
         }
     }
     for output in &graph.outputs {
         groups.read_narrow[output.value.index()] = true;
     }
+
     for value in groups.wide() {
         if graph.values[value].kind == HALF {
             graph.values[value].kind = Type::Tensor(DType::F32);
@@ -52,7 +67,9 @@ fn halves<'g>(graph: &'g Graph, node: &'g Node, read: bool) -> impl Iterator<Ite
 /// A union-find of values that are widened together or not at all.
 struct Groups {
     parents: Vec<usize>,
+    /// For each value, whether its producer can output it as `f32`.
     given_wide: Vec<bool>,
+    /// For each value, whether some reader needs it as `f16`.
     read_narrow: Vec<bool>,
 }
 

@@ -1,4 +1,7 @@
 //! Removes no-ops: Identity, Dropout in inference mode, and casts to the same type.
+//!
+//! The readers of such a node's output are redirected to its input. The nodes are in topological order, so
+//! one sweep also resolves chains of no-ops.
 
 use super::super::{super::onnx, Attribute, Graph, Node, Type, ValueId};
 
@@ -6,6 +9,7 @@ pub(super) fn remove(graph: &mut Graph) {
     let uses = graph.uses();
     // The replacement for each value.
     let mut sources: Vec<ValueId> = (0..graph.values.len() as u32).map(ValueId).collect();
+
     let mut nodes = std::mem::take(&mut graph.nodes);
     nodes.retain_mut(|node| {
         for input in node.inputs.iter_mut().flatten() {
@@ -20,6 +24,7 @@ pub(super) fn remove(graph: &mut Graph) {
         }
     });
     graph.nodes = nodes;
+
     for output in &mut graph.outputs {
         output.value = sources[output.value.index()];
     }
@@ -28,7 +33,8 @@ pub(super) fn remove(graph: &mut Graph) {
 fn is_identity(graph: &Graph, node: &Node, uses: &[usize]) -> bool {
     match node.op.parts() {
         ("ai.onnx", "Identity") => true,
-        // Type inference has already rejected training mode.
+        // Type inference has already rejected training mode. The node must stay if its second output, the
+        // mask, is used.
         ("ai.onnx", "Dropout") => node.outputs.iter().skip(1).flatten().all(|mask| uses[mask.index()] == 0),
         ("ai.onnx", "Cast") => {
             let to = match node.attributes.get("to") {

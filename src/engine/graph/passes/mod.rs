@@ -1,4 +1,7 @@
 //! Optimisation passes over the graph. Each preserves the outputs, bit for bit where possible.
+//!
+//! [`run`] is called when a model is loaded, between decoding its file and compiling the graph to an
+//! execution plan. Each pass is described in its own module; this file fixes their order.
 
 mod align;
 mod composite;
@@ -21,9 +24,11 @@ use super::{
 
 /// Prepares a decoded graph for planning. Fails on unsupported operators.
 pub(crate) fn run(graph: &mut Graph, options: &Options) -> Result<(), Error> {
+    // These passes precede type inference, so that it does not reject a ZipMap or an operator that is unused.
     zipmap::remove(graph)?;
     dead::remove(graph);
     align::align(graph);
+
     infer(graph, options)?;
     simplify(graph, options)
 }
@@ -35,12 +40,14 @@ fn simplify(graph: &mut Graph, options: &Options) -> Result<(), Error> {
     fold::fold(graph, options)?;
     distance::restore(graph);
     tokens::encode(graph);
+
     // Only native kernels implement the fused layers.
     if options.is_native() {
         composite::restore(graph);
         dense::fuse(graph);
         conv::fuse(graph);
     }
+
     dead::remove(graph);
     Ok(())
 }

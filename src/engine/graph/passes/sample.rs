@@ -1,4 +1,4 @@
-//! Small graphs for the tests of the passes.
+//! A builder of small graphs, for the unit tests of the optimisation passes.
 
 use std::collections::BTreeMap;
 
@@ -44,6 +44,7 @@ impl Sample {
         output
     }
 
+    /// The node that was added last, so that a test can set its attributes.
     pub(super) fn last(&mut self) -> &mut Node {
         self.graph.nodes.last_mut().expect("a node was added")
     }

@@ -1,5 +1,9 @@
 //! Dictionary encoding of tokens: a Tokenizer that only feeds a TfIdfVectorizer outputs token IDs instead of
 //! strings.
+//!
+//! This avoids allocating a string for each token. The vectorizer, called the *counter* below, lists the
+//! tokens that it counts in its *pool*. The pass moves that pool to the tokenizer as its dictionary, and
+//! gives the counter a pool of the corresponding IDs.
 
 use super::{
     super::{Attribute, Graph, OpName, Type},
@@ -34,6 +38,7 @@ fn path_to_counter(graph: &Graph, readers: &Readers, tokenizer: usize) -> Option
     }
 }
 
+/// Switches the tokenizer at the start of `path`, the values along it, and the counter from strings to IDs.
 fn rewrite(graph: &mut Graph, path: &[usize], counter: usize) {
     let attributes = &mut graph.nodes[counter].attributes;
     let Some(Attribute::Texts(pool)) = attributes.get("pool_strings") else { return };
@@ -41,9 +46,13 @@ fn rewrite(graph: &mut Graph, path: &[usize], counter: usize) {
     let numbers = pool.iter().filter_map(|token| dictionary.get(token)).map(i64::from).collect();
     attributes.insert("pool_int64s".to_owned(), Attribute::Ints(numbers));
     let pool = attributes.remove_entry("pool_strings");
+
     let tokenizer = &mut graph.nodes[path[0]];
     tokenizer.op = OpName { domain: TOKEN_NUMBERS.0.to_owned(), name: TOKEN_NUMBERS.1.to_owned() };
-    tokenizer.attributes.extend(pool);
+    if let Some((name, pool)) = pool {
+        tokenizer.attributes.insert(name, pool);
+    }
+
     for value in path.iter().filter_map(|&node| graph.nodes[node].outputs[0]) {
         graph.values[value.index()].kind = Type::Tensor(DType::I64);
     }

@@ -1,5 +1,11 @@
-//! Removes ZipMap: the output becomes ZipMap's input matrix, annotated with the class labels. Also finds the
-//! labels of probability outputs that have no ZipMap.
+//! Removes ZipMap, and attaches class labels to the outputs that hold probabilities.
+//!
+//! Exported classifiers often end in a ZipMap, which turns a `[rows, classes]` matrix into one map from class
+//! to probability for each row. The engine has only tensors, so the output becomes ZipMap's input matrix,
+//! annotated with the class labels. For an output without a ZipMap, the labels are searched for in the nodes
+//! that produce it.
+//!
+//! Below, the *giver* of a value is the node that produces it.
 
 use super::super::{
     super::{Data, Dim, Error, Labels, budget},
@@ -26,6 +32,7 @@ pub(super) fn remove(graph: &mut Graph) -> Result<(), Error> {
             }
             _ => (value, score_labels(graph, &givers, &graph.outputs[index], giver)),
         };
+
         graph.outputs[index].value = value;
         if let Some(labels) = labels {
             let place = || format!("output `{}`", graph.outputs[index].name);
@@ -57,19 +64,25 @@ fn attribute_labels(node: &Node) -> Option<Labels> {
 /// The classes of an output without ZipMap: those of its classifier or of the predicted label, or a Softmax's
 /// column indices.
 fn score_labels(graph: &Graph, givers: &[Option<usize>], output: &Output, giver: &Node) -> Option<Labels> {
-    let of_label = || {
-        let outputs = graph.outputs.iter().filter(|_| output.name == "probabilities");
-        outputs
-            .filter(|label| label.name == "label")
-            .find_map(|label| predicted_labels(graph, givers, label.value))
-    };
-    let of_softmax = || match (giver.op.parts(), &output.shape[..]) {
+    if let Some(labels) = classifier_labels(graph, givers, output.value) {
+        return Some(labels);
+    }
+
+    // Exporters name the two outputs of a classifier `label` and `probabilities`.
+    if output.name == "probabilities" {
+        for label in graph.outputs.iter().filter(|label| label.name == "label") {
+            if let Some(labels) = predicted_labels(graph, givers, label.value) {
+                return Some(labels);
+            }
+        }
+    }
+
+    match (giver.op.parts(), &output.shape[..]) {
         (("ai.onnx", "Softmax"), [_, Dim::Fixed(classes @ 2..=MAX_CLASSES)]) => {
             Some(Labels::Ints((0..*classes as i64).collect()))
         }
         _ => None,
-    };
-    classifier_labels(graph, givers, output.value).or_else(of_label).or_else(of_softmax)
+    }
 }
 
 /// The classes of a classifier's scores, looking through Normalizer nodes.
@@ -82,7 +95,12 @@ fn classifier_labels(graph: &Graph, givers: &[Option<usize>], mut value: ValueId
             _ => return None,
         }
     };
-    attribute_labels(node).filter(|_| node.outputs.get(1) == Some(&Some(value)))
+
+    // The scores are a classifier's second output. Its first is the predicted label.
+    if node.outputs.get(1) != Some(&Some(value)) {
+        return None;
+    }
+    attribute_labels(node)
 }
 
 /// The possible values of a predicted label: a classifier's classes, or the list that skl2onnx indexes with
@@ -97,6 +115,7 @@ fn predicted_labels(graph: &Graph, givers: &[Option<usize>], mut value: ValueId)
             _ => return attribute_labels(node),
         }
     }
+
     match &graph.constant(value).filter(|classes| classes.data.len() <= MAX_CLASSES)?.data {
         Data::Str(labels) => Some(Labels::Strings(labels.clone())),
         Data::I64(labels) => Some(Labels::Ints(labels.clone())),

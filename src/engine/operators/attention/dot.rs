@@ -1,4 +1,10 @@
-//! Attention and FlexAttention: scaled dot-product attention.
+//! Attention and FlexAttention: scaled dot-product attention, `softmax(scale * Q * K^T + mask) * V`.
+//!
+//! The two matrix products run on a device of burn, the tensor library. The steps between them (scaling, soft
+//! capping, masking and softmax) run on the host, in place.
+//!
+//! The inputs of Attention are, by index: 0 `Q`, 1 `K`, 2 `V`, 3 `attn_mask`, 4 `past_key`, 5 `past_value`
+//! and 6 `nonpad_kv_seqlen`. Its outputs are `Y`, `present_key`, `present_value` and `qk_matmul_output`.
 
 use smallvec::{SmallVec, smallvec};
 
@@ -33,6 +39,7 @@ struct Attention {
     heads: Option<usize>,
     kv_heads: Option<usize>,
     scale: Option<f64>,
+    /// `softcap`: if positive, each score becomes `cap * tanh(score / cap)`.
     cap: f64,
     bounds: Bounds,
     /// The stage of `qk_matmul_output`, if that output is used.
@@ -43,6 +50,7 @@ struct Attention {
     is_wide: bool,
     /// The device for the two matrix products.
     device: &'static dyn Device,
+    /// The maximum number of elements in a tensor.
     limit: usize,
 }
 
@@ -55,6 +63,7 @@ pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal
     if spec.mixes_halves() {
         return Err(Refusal::unsupported("a `V` of a different type than `Q`"));
     }
+
     for input in (1..spec.inputs()).filter(|&input| spec.has(input)) {
         let given = spec.dtype(input)?;
         let fits = match input {
@@ -68,6 +77,7 @@ pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal
             )));
         }
     }
+
     if spec.has(4) != spec.has(5) || (spec.has(4) && spec.has(6)) {
         return Err(Refusal::invalid(
             "expected `past_key` and `past_value` together, and neither with `nonpad_kv_seqlen`",
@@ -87,6 +97,7 @@ pub(super) fn heads(spec: &Spec<'_>, name: &str) -> Result<Option<usize>, Refusa
     }
 }
 
+/// Reads the size of one side of a sliding window. The value -1 means that the side is unbounded.
 fn window(spec: &Spec<'_>, name: &str) -> Result<Option<usize>, Refusal> {
     match spec.int(name, -1)? {
         -1 => Ok(None),
@@ -109,6 +120,7 @@ pub(in crate::operators) fn attention(spec: &Spec<'_>) -> Result<Kernel, Refusal
             )));
         }
     };
+
     let bounds = Bounds {
         is_causal: spec.flag("is_causal", false)?,
         left: window(spec, "left_window_size")?,
@@ -148,6 +160,7 @@ impl Attention {
             bounds: Bounds { is_causal: false, left: None, right: None },
             gives: None,
             gives_present: false,
+            // 11 is ONNX's number for the type `f64`.
             is_wide: spec.int("softmax_precision", 1)? == 11,
             device: spec.device_or_ndarray()?,
             limit: spec.limits().elements,
@@ -167,28 +180,35 @@ impl Attention {
         args: &Args<'_, '_>,
         softmax: Softmax<T>,
     ) -> Result<SmallVec<[Tensor; 2]>, Reason> {
-        let of = |index: usize, heads| Heads::<T>::new(&args.shape(index)?, args.elements(index)?, heads);
+        let input_heads =
+            |index: usize, heads| Heads::<T>::new(&args.shape(index)?, args.elements(index)?, heads);
         let packed = args.shape(0)?.len() == 3;
-        let queries = of(0, self.heads)?;
-        let mut keys = of(1, self.kv_heads)?;
-        let mut values = of(2, self.kv_heads)?;
+        let queries = input_heads(0, self.heads)?;
+        let mut keys = input_heads(1, self.kv_heads)?;
+        let mut values = input_heads(2, self.kv_heads)?;
+
+        // The cached keys and values of earlier calls precede the new ones.
         let mut past = 0;
         if args.has(4) {
-            let cached = of(4, None)?;
+            let cached = input_heads(4, None)?;
             past = cached.length;
             keys = cached.followed_by(&keys)?;
-            values = of(5, None)?.followed_by(&values)?;
+            values = input_heads(5, None)?.followed_by(&values)?;
         }
         elements(&keys.shape(), self.limit)?;
         elements(&values.shape(), self.limit)?;
+
         let (weights, given) = self.weights(args, queries, &keys, past, softmax)?;
         let output = weighted(self.device, weights, &values, self.limit)?;
+
         let mut outputs = smallvec![output.tensor(packed)];
         if self.gives_present {
             outputs.push(keys.tensor(false));
             outputs.push(values.tensor(false));
         }
-        outputs.extend(given.map(|scores| scores.tensor(false)));
+        if let Some(scores) = given {
+            outputs.push(scores.tensor(false));
+        }
         Ok(outputs)
     }
 
@@ -203,26 +223,33 @@ impl Attention {
     ) -> Result<(Heads<T>, Option<Heads<T>>), Reason> {
         let scale = T::nearest(self.scale.unwrap_or_else(|| (queries.size as f64).sqrt().recip()));
         let mut scores = products(self.device, queries, keys, self.limit)?;
+
+        // `give` keeps a copy of the scores at the stage that `qk_matmul_output` asks for.
         let mut given = None;
         let mut give = |mode: Mode, scores: &Heads<T>| {
             if self.gives == Some(mode) {
                 given = Some(scores.clone());
             }
         };
+
         scores.data.iter_mut().for_each(|score| *score = *score * scale);
         give(Mode::Product, &scores);
+
         if self.cap > 0.0 {
             let cap = T::nearest(self.cap);
             scores.data.iter_mut().for_each(|score| *score = cap * (*score / cap).tanh());
         }
         give(Mode::Capped, &scores);
+
         let fully_masked = self.mask(args, &mut scores, past)?;
         give(Mode::Masked, &scores);
+
         if self.is_wide {
             scores.data.chunks_exact_mut(scores.size.max(1)).for_each(in_64_bits);
         } else {
             softmax(&mut scores.data, scores.size);
         }
+        // The softmax of a row of `-inf` is NaN. A query that sees no key gets zero weights instead.
         for row in fully_masked {
             scores.data[row * scores.size..][..scores.size].fill(T::zero());
         }
@@ -246,8 +273,10 @@ impl Attention {
         if mask.is_none() && counts.is_none() && self.bounds.are_open() {
             return Ok(Vec::new());
         }
+
         let mut fully_masked = Vec::new();
         for (number, row) in scores.data.chunks_exact_mut(keys.max(1)).enumerate() {
+            // The query's batch item, head and position.
             let query = [number / rows / heads, number / rows % heads, number % rows];
             let count = counts.map(|counts| counts[query[0]]);
             let offset = count.map_or(past as i64, |count| count.saturating_sub(rows as i64));
@@ -261,6 +290,7 @@ impl Attention {
     }
 }
 
+/// Computes the softmax of one row in `f64`.
 fn in_64_bits<T: Float>(row: &mut [T]) {
     let mut wide: Vec<f64> = row.iter().map(|&score| score.into()).collect();
     softmax_f64(&mut wide, row.len());
@@ -280,10 +310,12 @@ fn products<T: Float>(
     if batch != keys.batch || size != keys.size || keys.heads == 0 || !heads.is_multiple_of(keys.heads) {
         return Err(misfit());
     }
+
     let count = elements(&[batch, heads, length, keys.length], limit)?;
     budget::products(count, size)?;
     let mut scores = Heads { batch, heads, length, size: keys.length, data: vec![T::zero(); count] };
     if count > 0 && size > 0 {
+        // The query heads that share a key head are stacked into the rows of one matrix.
         let groups = batch * keys.heads;
         let rows = heads / keys.heads * length;
         let queries = DeviceTensor::upload(
@@ -313,6 +345,7 @@ fn weighted<T: Float>(
             weights.shape()
         ));
     }
+
     let count = elements(&[batch, heads, length, values.size], limit)?;
     budget::products(count, keys)?;
     let mut output = Heads { batch, heads, length, size: values.size, data: vec![T::zero(); count] };

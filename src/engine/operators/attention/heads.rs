@@ -1,4 +1,8 @@
-//! Multi-head tensors, converted between the packed 3-D layout and the 4-D layout with an axis for the heads.
+//! The queries, keys and values of the attention operators, split into heads.
+//!
+//! ONNX passes them either *packed*, as `[batch, length, heads * size]`, or as
+//! `[batch, heads, length, size]`. The kernels work on the second layout only, and [`Heads`] converts from
+//! and to both.
 
 use super::super::{
     super::{Tensor, plan::Reason},
@@ -41,6 +45,7 @@ impl<T: Float> Heads<T> {
         [self.batch, self.heads, self.length, self.size]
     }
 
+    /// The vector of one head at one position of the sequence.
     pub(super) fn row(&self, batch: usize, head: usize, step: usize) -> &[T] {
         &self.data[((batch * self.heads + head) * self.length + step) * self.size..][..self.size]
     }
@@ -65,6 +70,7 @@ impl<T: Float> Heads<T> {
                 self.shape()
             ));
         }
+
         let mut data = Vec::with_capacity(self.data.len() + other.data.len());
         for head in 0..batch * heads {
             data.extend_from_slice(&self.data[head * length * size..][..length * size]);

@@ -1,5 +1,11 @@
 //! LinearAttention: each step updates a state matrix that maps keys to values, and each query reads that
 //! state.
+//!
+//! The state has a fixed size, so the cost is linear in the length of the sequence. A step decays the state
+//! (if the rule is gated), adds the outer product of its key and its value, and outputs
+//! `scale * query * state`.
+//!
+//! The inputs are, by index: 0 `query`, 1 `key`, 2 `value`, 3 `past_state`, 4 `decay` and 5 `beta`.
 
 use smallvec::{SmallVec, smallvec};
 
@@ -50,20 +56,24 @@ pub(in crate::operators) fn linear(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
             )));
         }
     };
+
     if spec.has(4) != gated || spec.has(5) != delta {
         return Err(Refusal::invalid(
             "expected `decay` exactly if `update_rule` is gated, and `beta` exactly if it is a delta rule",
         ));
     }
-    let of =
+
+    let required_heads =
         |name| heads(spec, name)?.ok_or_else(|| Refusal::invalid(format!("attribute `{name}` is missing")));
-    let heads = of("q_num_heads")?;
-    let kv_heads = of("kv_num_heads")?;
+    let heads = required_heads("q_num_heads")?;
+    let kv_heads = required_heads("kv_num_heads")?;
     if !heads.is_multiple_of(kv_heads) {
         return Err(Refusal::invalid(format!(
             "expected `q_num_heads` to be a multiple of `kv_num_heads` ({kv_heads}), got {heads}"
         )));
     }
+
+    // A `scale` of 0 stands for the default, `1 / sqrt(head size)`.
     let scale = Some(f64::from(spec.float("scale", 0.0)?)).filter(|&scale| scale != 0.0);
     let linear = Linear { heads, kv_heads, gated, delta, scale, limit: spec.limits().elements };
     Ok(Kernel::host_many(move |args| linear.run::<f32>(args)))
@@ -74,6 +84,7 @@ impl Linear {
         let steps = self.steps::<T>(args)?;
         let [batch, heads, length, size] = steps.queries.shape();
         let width = steps.values.size;
+
         let shape = vec![batch, self.kv_heads, size, width];
         elements(&shape, self.limit)?;
         let mut state = match args.optional::<T>(3)? {
@@ -83,17 +94,20 @@ impl Linear {
             Some(state) => state.to_vec(),
             None => vec![T::zero(); shape.iter().product()],
         };
+
         let count = elements(&[batch, heads, length, width], self.limit)?;
         let mut output = Heads { batch, heads, length, size: width, data: vec![T::zero(); count] };
         // Each step reads and updates the state once per head.
         budget::products(count.saturating_mul(2), size)?;
+
         let scale = T::nearest(self.scale.unwrap_or_else(|| (size as f64).sqrt().recip()));
-        let shared = heads / self.kv_heads;
+        let queries_per_state = heads / self.kv_heads;
         for (number, state) in state.chunks_exact_mut((size * width).max(1)).enumerate() {
-            let (batch, kv_heads) = (number / self.kv_heads, number % self.kv_heads);
+            let batch = number / self.kv_heads;
+            let kv_head = number % self.kv_heads;
             for step in 0..length {
-                steps.change(state, batch, kv_heads, step);
-                for head in kv_heads * shared..(kv_heads + 1) * shared {
+                steps.change(state, batch, kv_head, step);
+                for head in kv_head * queries_per_state..(kv_head + 1) * queries_per_state {
                     let query = steps.queries.row(batch, head, step);
                     let read = read(state, query, width);
                     let target =
@@ -102,15 +116,18 @@ impl Linear {
                 }
             }
         }
+
         Ok(smallvec![output.tensor(true), Tensor { shape, data: T::data(state) }])
     }
 
+    /// Splits the inputs into heads, and checks their shapes against each other.
     fn steps<T: Float>(&self, args: &Args<'_, '_>) -> Result<Steps<T>, Reason> {
         let of =
             |index: usize, heads| Heads::<T>::new(&args.shape(index)?, args.elements(index)?, Some(heads));
         let queries = of(0, self.heads)?;
         let keys = of(1, self.kv_heads)?;
         let values = of(2, self.kv_heads)?;
+
         let [batch, _, length, size] = queries.shape();
         // A 4-D input has its own number of heads, which may differ from the attribute.
         if queries.heads != self.heads
@@ -120,6 +137,7 @@ impl Linear {
             let shapes = (queries.shape(), keys.shape(), values.shape());
             return Err(format!("`query`, `key` and `value` have incompatible shapes {shapes:?}"));
         }
+
         let decay = if self.gated { Some(of(4, self.kv_heads)?) } else { None };
         let rate = match self.delta {
             // All heads may share one `beta`.
@@ -127,6 +145,8 @@ impl Linear {
             true => Some(of(5, self.kv_heads)?),
             false => None,
         };
+
+        // Each of the two inputs is listed with the numbers of heads and the head sizes that it may have.
         for (rates, heads, sizes) in
             [(&decay, [self.kv_heads; 2], [1, size]), (&rate, [1, self.kv_heads], [1, 1])]
         {
@@ -142,6 +162,7 @@ impl Linear {
                 ));
             }
         }
+
         Ok(Steps { queries, keys, values, decay, rate })
     }
 }
@@ -163,6 +184,7 @@ impl<T: Float> Steps<T> {
         let key = self.keys.row(batch, head, step);
         let value = self.values.row(batch, head, step);
         let width = value.len();
+
         if let Some(decay) = &self.decay {
             let decay = decay.row(batch, head, step);
             for (row, &decay) in state.chunks_exact_mut(width.max(1)).zip(decay.iter().cycle()) {
@@ -170,12 +192,14 @@ impl<T: Float> Steps<T> {
                 row.iter_mut().for_each(|number| *number = *number * kept);
             }
         }
+
         let mut added = value.to_vec();
         if let Some(rate) = &self.rate {
             let rate = rate.row(batch, head % rate.heads, step)[0];
             let held = read(state, key, width);
             added.iter_mut().zip(held).for_each(|(value, held)| *value = rate * (*value - held));
         }
+
         for (row, &key) in state.chunks_exact_mut(width.max(1)).zip(key) {
             row.iter_mut().zip(&added).for_each(|(number, &value)| *number = *number + key * value);
         }

@@ -1,4 +1,7 @@
 //! Attention masks: causal masking, sliding windows and the input `attn_mask`.
+//!
+//! A mask decides which keys a query may attend to. It is added to the query's scores before the softmax: a
+//! hidden key gets `-inf`, and so a weight of zero.
 
 use std::ops::Range;
 
@@ -33,6 +36,7 @@ impl Bounds {
         if let Some(right) = self.right {
             end = end.min(own.saturating_add(right as i64).saturating_add(1));
         }
+
         let start = self.left.map_or(0, |left| own.saturating_sub(left as i64)).clamp(0, keys as i64);
         let end = end.clamp(0, keys as i64);
         start.min(end) as usize..end as usize
@@ -68,6 +72,7 @@ impl<T: Float> Mask<T> {
         if keys > all || (keys == 1 && all > 1) || broadcast(view.shape(), &wide)?[..] != wide {
             return Err(misfit());
         }
+
         let values = match view {
             TensorView::Bool { data, .. } => Values::Seen(data.to_vec()),
             other => Values::Added(nearest(other)?),

@@ -1,4 +1,7 @@
 //! RotaryEmbedding: rotates pairs of elements by angles that depend on the token's position.
+//!
+//! Transformers encode positions in their queries and keys this way. The model supplies the cosines and
+//! sines. The inputs are, by index: 0 `X`, 1 `cos_cache`, 2 `sin_cache` and 3 `position_ids`.
 
 use super::{
     super::{
@@ -27,6 +30,7 @@ pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal
     if !dtype.is_float() {
         return Err(Refusal::invalid(format!("expected a floating-point `X`, got {dtype}")));
     }
+
     let positions = !spec.has(3) || spec.dtype(3)? == DType::I64;
     if spec.dtype(1)? != dtype || spec.dtype(2)? != dtype || !positions {
         return Err(Refusal::invalid(format!(
@@ -62,21 +66,25 @@ impl Rotary {
                 rows.size
             ));
         }
+
         let half = rotated / 2;
         let angles = Angles::new(args, &rows, half)?;
         let heads = rows.heads;
         let length = rows.length;
         for (number, row) in rows.data.chunks_exact_mut(rows.size.max(1)).enumerate() {
-            let (batch, step) = (number / length / heads, number % length);
+            let batch = number / length / heads;
+            let step = number % length;
             let (cos, sin) = angles.of(batch, step)?;
             for (pair, (&cos, &sin)) in cos.iter().zip(sin).enumerate() {
                 let (first, second) =
                     if self.interleaved { (2 * pair, 2 * pair + 1) } else { (pair, pair + half) };
-                let (x, y) = (row[first], row[second]);
+                let x = row[first];
+                let y = row[second];
                 row[first] = cos * x - sin * y;
                 row[second] = sin * x + cos * y;
             }
         }
+
         Ok(rows.tensor(shape.len() == 3))
     }
 }
@@ -107,16 +115,19 @@ impl<'a, T: Float> Angles<'a, T> {
                  {steps:?} positions, got shapes {cos:?} and {sin:?}"
             ));
         }
+
         let positions = args.optional(3)?;
         Ok(Angles { cos: args.elements(1)?, sin: args.elements(2)?, half, length: rows.length, positions })
     }
 
+    /// Returns the cosines and the sines for one token. Fails if its position is outside the caches.
     fn of(&self, batch: usize, step: usize) -> Result<(&'a [T], &'a [T]), Reason> {
         let number = batch * self.length + step;
         let row = match self.positions {
             None => Some(number),
             Some(positions) => usize::try_from(positions[number]).ok(),
         };
+
         let start = row.and_then(|row| row.checked_mul(self.half));
         let range = start.and_then(|start| Some(start..start.checked_add(self.half)?));
         let pair = range.and_then(|range| Some((self.cos.get(range.clone())?, self.sin.get(range)?)));

@@ -1,5 +1,9 @@
 //! CausalConvWithState: a depthwise causal 1-D convolution that outputs its last inputs as the state for the
 //! next call.
+//!
+//! Each channel has its own filter of `k` weights, and each output depends on the current input and the
+//! `k - 1` before it. The state holds those `k - 1` inputs, so a sequence can be processed in pieces. The
+//! inputs are, by index: 0 `input`, 1 `weight`, 2 `bias` and 3 `past_state`.
 
 use smallvec::{SmallVec, smallvec};
 
@@ -43,10 +47,10 @@ fn convolved<T: Float>(
             "expected a 3-D `input` and `weight` of shape [channels, 1, k], got {input:?} and {weights:?}"
         ));
     };
-    let kept = kernel.checked_sub(1).filter(|_| filters == channels);
-    let kept = kept.ok_or_else(|| {
-        format!("expected `weight` of shape [{channels}, 1, k] with k > 0, got {weights:?}")
-    })?;
+    if kernel == 0 || filters != channels {
+        return Err(format!("expected `weight` of shape [{channels}, 1, k] with k > 0, got {weights:?}"));
+    }
+    let kept = kernel - 1;
     let state = vec![batch, channels, kept];
     let fits =
         |index: usize, shape: &[usize]| Ok::<_, Reason>(!args.has(index) || args.shape(index)?[..] == *shape);
@@ -54,15 +58,19 @@ fn convolved<T: Float>(
         return Err(format!("expected `bias` of shape [{channels}] and `past_state` of shape {state:?}"));
     }
     budget::products(elements(&[batch, channels, kept + length], limit)?, kernel)?;
+
     let data = args.elements::<T>(0)?;
     let weights = args.elements::<T>(1)?;
     let bias = args.optional::<T>(2)?;
     let past = args.optional::<T>(3)?;
+
     let mut output = Vec::with_capacity(data.len());
     let mut present = Vec::new();
     let mut row = Vec::with_capacity(kept + length);
     for number in 0..batch * channels {
         let channel = number % channels;
+
+        // The row is the past state followed by the input. Its end is the next state.
         row.clear();
         match past {
             Some(past) => row.extend_from_slice(&past[number * kept..][..kept]),
@@ -70,6 +78,7 @@ fn convolved<T: Float>(
         }
         row.extend_from_slice(&data[number * length..][..length]);
         present.extend_from_slice(&row[length..]);
+
         let weights = &weights[channel * kernel..][..kernel];
         let bias = bias.map_or(T::zero(), |bias| bias[channel]);
         output.extend(row.windows(kernel).map(|window| {
@@ -78,6 +87,7 @@ fn convolved<T: Float>(
             if swish { sum / (T::one() + (-sum).exp()) } else { sum }
         }));
     }
+
     Ok(smallvec![
         Tensor { shape: input.to_vec(), data: T::data(output) },
         Tensor { shape: state, data: T::data(present) }

@@ -30,15 +30,19 @@ pub(super) fn convolve<T: Packed>(
         [volume(axes, |axis| axis.size), volume(axes, |axis| axis.kernel), volume(axes, |axis| axis.out)];
     let inner = shapes.filters;
     let rows = shapes.channels * kernel;
+
     // A block of the product is no larger than the input of a group.
     let block = ROWS.min(inner).min(rows);
     let len = shapes.batch * shapes.groups * shapes.channels * size;
     let scratch = (inner + block) * positions.next_multiple_of(2 * MAX_LANES);
     budget::check_memory((len + scratch) * size_of::<T>())?;
+
+    // Each output channel starts at its bias.
     let mut output = Vec::with_capacity(len);
     for channel in (0..shapes.groups * shapes.channels).cycle().take(len / size) {
         output.resize(output.len() + size, bias.map_or(T::zero(), |bias| bias[channel]));
     }
+
     let mut weights = vec![T::zero(); block * inner];
     let mut product = vec![T::zero(); block * positions];
     let groups = input.chunks_exact(inner * positions).zip(filters.chunks_exact(inner * rows).cycle());
@@ -47,14 +51,19 @@ pub(super) fn convolve<T: Packed>(
         let panels = Panels::new(input, positions).ok_or("not enough memory to pack `X`")?;
         for first in (0..rows).step_by(block) {
             let count = block.min(rows - first);
-            let (weights, product) = (&mut weights[..count * inner], &mut product[..count * positions]);
+            let weights = &mut weights[..count * inner];
+            let product = &mut product[..count * positions];
+
+            // Transpose this block of the weights, and multiply.
             for (row, weights) in (first..).zip(weights.chunks_exact_mut(inner)) {
                 let column = filters[row..].iter().step_by(rows);
                 weights.iter_mut().zip(column).for_each(|(to, from)| *to = *from);
             }
             panels.multiply(weights, product);
+
             for (row, values) in (first..).zip(product.chunks_exact(positions)) {
-                let (element, plane) = (unravel(axes, row % kernel), &mut output[row / kernel * size..]);
+                let element = unravel(axes, row % kernel);
+                let plane = &mut output[row / kernel * size..];
                 scatter(axes, &element, values, plane, &|sum: &mut T, value: T| *sum = *sum + value);
             }
         }
@@ -67,7 +76,8 @@ pub(super) fn convolve<T: Packed>(
 fn unravel(axes: &[Axis], mut offset: usize) -> Dims {
     let mut element = Dims::from_elem(0, axes.len());
     for (index, axis) in element.iter_mut().zip(axes).rev() {
-        (*index, offset) = (offset % axis.kernel, offset / axis.kernel);
+        *index = offset % axis.kernel;
+        offset /= axis.kernel;
     }
     element
 }

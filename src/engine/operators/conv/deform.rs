@@ -1,4 +1,8 @@
 //! DeformConv: a convolution in which each kernel element samples the input at its own offset.
+//!
+//! burn, the tensor library, computes it, for two spatial axes only. This file checks the shapes and accounts
+//! for the memory and work beforehand. The inputs are, by index: 0 `X`, 1 `W`, 2 `offset`, 3 `B` and 4
+//! `mask`.
 
 use super::{
     super::{
@@ -21,11 +25,14 @@ pub(in crate::operators) fn deform(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let sliding = Sliding::new(spec)?;
     let groups = groups(spec)?;
     let of_offsets = count(spec, "offset_group")?;
+
+    // The number of spatial axes is known at load if `kernel_shape` is given or the weights are constant.
     let rank = sliding.kernel.as_ref().map(Vec::len);
     let rank = rank.or_else(|| Some(spec.constant(1)?.shape.len().saturating_sub(2)));
     if rank.is_some_and(|rank| rank != 2) {
         return Err(Refusal::unsupported("a number of spatial dimensions other than two"));
     }
+
     let limit = spec.limits().elements;
     on_burn::always(spec, move |operands| {
         let args = &*operands.args;
@@ -36,6 +43,7 @@ pub(in crate::operators) fn deform(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
             let count = shape.iter().product();
             return Ok(Tensor { shape, data: zeros(count, args.dtype(0)?) }.into());
         }
+
         let windows = shapes.windows();
         let layer =
             Layer::DeformConv { windows: [windows[0], windows[1]], groups, offset_groups: of_offsets };
@@ -59,6 +67,7 @@ fn check(
     let (&[batch, filters, height, width], [y, x]) = (shape, shapes.axes.as_slice()) else {
         return Err(format!("expected 2 spatial axes, got {}", shapes.axes.len()));
     };
+
     let channels = shapes.groups * shapes.channels;
     if !channels.is_multiple_of(of_offsets) {
         return Err(format!(
@@ -66,6 +75,7 @@ fn check(
         ));
     }
     let columns = elements(&[channels, y.kernel, x.kernel, batch, height, width], limit)?;
+
     let of_window = of_offsets * y.kernel * x.kernel;
     let expected: [(usize, &[usize]); 3] = [
         (2, &[batch, 2 * of_window, height, width]),

@@ -1,4 +1,7 @@
 //! Direct convolution: a plain loop for any numeric type and any number of spatial axes.
+//!
+//! Conv falls back on it when no faster kernel applies, because it needs no temporary buffers. For each
+//! weight, it adds the input elements under that weight, scaled by it, to the whole output plane.
 
 use super::{
     super::{
@@ -18,6 +21,7 @@ pub(in crate::operators) fn convolve<T: Number>(
     let axes = shapes.axes.as_slice();
     let [size, kernel, out] =
         [volume(axes, |axis| axis.size), volume(axes, |axis| axis.kernel), volume(axes, |axis| axis.out)];
+
     let mut output = Vec::with_capacity(shapes.batch * shapes.groups * shapes.filters * out);
     for row in 0..shapes.batch * shapes.groups {
         let group = row % shapes.groups;
@@ -25,6 +29,7 @@ pub(in crate::operators) fn convolve<T: Number>(
         for filter in group * shapes.filters..(group + 1) * shapes.filters {
             let start = output.len();
             output.resize(start + out, bias.map_or(T::of_f64(0.0), |bias| bias[filter]));
+
             let weights = &filters[filter * shapes.channels * kernel..][..shapes.channels * kernel];
             for (channel, weights) in channels.chunks_exact(size).zip(weights.chunks_exact(kernel)) {
                 each_element(axes, |element| {

@@ -1,4 +1,8 @@
 //! Conv weights, packed for SIMD. Constant ones are packed when the model is loaded.
+//!
+//! The kernel in `sweep` computes one filter in each lane of a vector. The filters are therefore split into
+//! *blocks* of a few vectors, and each block is transposed, so that the weights of all its filters for one
+//! kernel element are adjacent.
 
 use std::sync::OnceLock;
 
@@ -74,13 +78,13 @@ impl Filters {
 
     /// Convolves `input` with the filters.
     pub(in crate::operators) fn convolve(&self, shapes: &Shapes, input: &[f32]) -> Vec<f32> {
-        let kept = self.layout.get_or_init(|| Layout::new(shapes, &self.pool));
-        let made;
-        let layout = if kept.axes == shapes.axes {
-            kept
+        let cached = self.layout.get_or_init(|| Layout::new(shapes, &self.pool));
+        let fresh;
+        let layout = if cached.axes == shapes.axes {
+            cached
         } else {
-            made = Layout::new(shapes, &self.pool);
-            &made
+            fresh = Layout::new(shapes, &self.pool);
+            &fresh
         };
         self.arch.dispatch(Convolve { filters: self, shapes, layout, input })
     }
@@ -91,11 +95,13 @@ impl Block {
         let count = bias.len();
         let size = weights.len() / bias.len();
         let width = count.next_multiple_of(lanes);
+
         let mut packed = vec![0.0; size * width];
         for (number, weights) in weights.chunks_exact(size).enumerate() {
             let positions = packed.iter_mut().skip(number).step_by(width);
             positions.zip(weights).for_each(|(packed, weight)| *packed = *weight);
         }
+
         let mut bias = bias.to_vec();
         bias.resize(width, 0.0);
         Block { first, count, bias, weights: aligned(&packed) }

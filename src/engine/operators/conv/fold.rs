@@ -1,4 +1,7 @@
 //! Col2Im: adds column blocks back into the image that they were extracted from.
+//!
+//! The input is `[batch, channels * block elements, block positions]`: one column for each position of a
+//! sliding block. Where blocks overlap, their elements are summed.
 
 use super::super::{
     super::{
@@ -27,6 +30,7 @@ pub(in crate::operators) fn fold(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let sliding = Sliding::new(spec)?;
     let limit = spec.limits().elements;
     let rank = spec.limits().rank;
+
     Ok(Kernel::host(move |args| {
         let image = sizes(args.i64(1)?, rank)?;
         let block = sizes(args.i64(2)?, rank)?;
@@ -38,6 +42,7 @@ pub(in crate::operators) fn fold(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
                 view.shape()
             )
         };
+
         elements(&image, limit)?;
         let axes = sliding.over(&image, &block)?;
         let count = volume(&axes, |axis| axis.out);
@@ -46,6 +51,7 @@ pub(in crate::operators) fn fold(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         if columns != count || !width.is_multiple_of(size) {
             return Err(misfit());
         }
+
         let shape = [&[batch, width / size], &image[..]].concat();
         elements(&shape, limit)?;
         let data = each_number!(view, data => Element::data(folded(data, &axes, &shape)), other => {
@@ -55,9 +61,11 @@ pub(in crate::operators) fn fold(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
+/// Sums the columns in `data` into images of the given shape.
 fn folded<T: Number>(data: &[T], axes: &Axes, shape: &[usize]) -> Vec<T> {
     let [size, kernel, out] =
         [volume(axes, |axis| axis.size), volume(axes, |axis| axis.kernel), volume(axes, |axis| axis.out)];
+
     let mut images = vec![T::of_f64(0.0); shape.iter().product()];
     for (image, columns) in images.chunks_exact_mut(size).zip(data.chunks_exact(kernel * out)) {
         each_element(axes, |element| {

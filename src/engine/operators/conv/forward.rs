@@ -1,4 +1,11 @@
-//! Conv: chooses among the native kernels, and builds the burn kernel.
+//! Conv: chooses among the native kernels, and builds the kernel for burn, the tensor library.
+//!
+//! - [`packed`] is for constant `f32` weights, which it rearranges for SIMD once, at load. Suitable 3x3
+//!   filters get the tiled kernel.
+//! - [`conv`] is for all other weights, and chooses a native kernel at each call.
+//! - [`burn_kernel`] runs on a burn device.
+//!
+//! The inputs are, by index: 0 the image `X`, 1 the weights `W` and 2 the optional bias `B`.
 
 use std::sync::Arc;
 
@@ -68,17 +75,22 @@ pub(super) fn on_host(args: &Args<'_, '_>, shapes: &Shapes, output: &[usize]) ->
     let fits = |scratch: usize| {
         budget::check_memory(scratch.saturating_add(count).saturating_mul(dtype.size())).is_ok()
     };
+
     if shapes.axes.len() <= RANK && count > 0 && shapes.channels > 0 {
         let frame = Frame::new(&shapes.axes);
         let framed = frame.extent(shapes.channels, 0);
         let packed =
             shapes.groups * shapes.filters.next_multiple_of(MAX_LANES) * shapes.channels * frame.taps.len();
+
+        // With enough `f32` filters to fill the lanes, pack them for this call alone.
         if dtype == DType::F32 && shapes.filters >= LEAST && fits(framed + packed) {
             let zeros = vec![0.0; output[1]];
             let bias = args.optional::<f32>(2)?.unwrap_or(&zeros);
             let filters = Filters::new(args.elements(1)?, bias, shapes.groups);
             return Ok(Data::F32(filters.convolve(shapes, args.elements(0)?)));
         }
+
+        // Otherwise vectorise over window positions, which needs only a padded copy of the input.
         if fits(framed) {
             return each_float!(dtype, F => {
                 let input = args.elements::<F>(0)?;
@@ -87,6 +99,8 @@ pub(super) fn on_host(args: &Args<'_, '_>, shapes: &Shapes, output: &[usize]) ->
             });
         }
     }
+
+    // The plain loop handles every case, and needs no temporaries.
     each_float!(dtype, F => {
         Ok(F::data(convolve(shapes, args.elements(0)?, args.elements(1)?, args.optional(2)?)))
     })
@@ -101,10 +115,12 @@ pub(in crate::operators) fn packed(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let Data::F32(bias) = bias.as_ref().map_or(&none, |bias| &bias.data) else {
         return Err(Refusal::invalid("expected `B` of type f32"));
     };
+
     let groups = groups(spec)?;
     if spec.flag("tiled", false)? && groups == 1 && tiles(&weights) {
         return by_tiles(spec, weights, bias);
     }
+
     let mut filters = match &weights.data {
         Data::F32(data) if packs(&weights, groups) => {
             budget::hold(packed_bytes(&weights, groups)).map_err(Refusal::invalid)?;
@@ -114,6 +130,7 @@ pub(in crate::operators) fn packed(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     };
     filters.relu = spec.flag("relu", false)?;
     filters.pool = counts(spec, "pool", 1)?.unwrap_or_default();
+
     let sliding = Sliding::new(spec)?;
     let of_filters = weights.shape.clone();
     let limit = spec.limits().elements;
@@ -124,17 +141,20 @@ pub(in crate::operators) fn packed(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
+/// Builds the kernel for 3x3 filters, which computes 2x2 tiles of outputs.
 fn by_tiles(spec: &Spec<'_>, weights: Arc<Tensor>, bias: &[f32]) -> Result<Kernel, Refusal> {
     let pool = counts(spec, "pool", 1)?.unwrap_or_default();
     let sliding = Sliding::new(spec)?;
     let of_filters = weights.shape.clone();
     let limit = spec.limits().elements;
+
     // Both the plain and the Winograd-transformed weights may be kept; the transform turns 9 weights into 16.
     budget::hold(packed_bytes(&weights, 1).saturating_mul(3)).map_err(Refusal::invalid)?;
     let mut filters = Tiled::new(weights, bias);
     filters.relu = spec.flag("relu", false)?;
     filters.pool = !pool.is_empty();
     filters.blocked = [spec.flag("takes_blocks", false)?, spec.flag("gives_blocks", false)?];
+
     Ok(Kernel::host(move |args| {
         let shapes = Shapes::new(&filters.unblocked(&args.shape(0)?)?, &of_filters, 1, &sliding)?;
         let shape = pooled(shapes.output(limit)?, &pool)?;
@@ -164,6 +184,7 @@ pub(super) fn on_device(
     if input.is_on_cpu() && unfold::suits(shapes, &input, output) {
         return unfold::convolve(operands, shapes, output);
     }
+
     let layer = Layer::Conv { windows: &shapes.windows(), groups: shapes.groups };
     input.charge_on_cpu(shapes.direct_work())?;
     // burn pads a copy of the input, twice if the padding is asymmetric.

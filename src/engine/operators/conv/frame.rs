@@ -1,9 +1,12 @@
-//! An input layout in which every kernel element is at a constant offset from the window's origin, and
+//! The *frame*: a copy of a convolution's input, laid out for the SIMD kernels.
+//!
+//! In a frame, every kernel element is at a constant offset (its *tap*) from the start of the window, and
 //! consecutive window positions are adjacent in memory. A convolution with any padding, stride and dilation
 //! then becomes a sum of contiguous runs.
 //!
 //! Padding is stored as zeros. An axis with stride `s` is split into `s` tracks, each holding every `s`-th
-//! element (a polyphase decomposition).
+//! element (a polyphase decomposition). With stride 2, the row `a b c d e f` is stored as `a c e` and
+//! `b d f`.
 
 use super::super::sliding::Axis;
 
@@ -49,7 +52,7 @@ pub(super) struct Frame {
     pub(super) tracks: [Track; RANK],
     /// Elements of a channel.
     pub(super) channel: usize,
-    /// The offset of each kernel element from the window's origin.
+    /// The offset of each kernel element from the start of the window.
     pub(super) taps: Vec<usize>,
     /// The offset of each input row in a channel, including the leading padding of all axes but the last.
     rows: Vec<usize>,
@@ -62,6 +65,9 @@ impl Frame {
         let missing = RANK - axes.len();
         let mut tracks =
             std::array::from_fn(|at| Track::new(if at < missing { ALONE } else { axes[at - missing] }));
+
+        // The positions within the tracks vary fastest, in row-major order. The choice of tracks varies
+        // slowest.
         let mut channel = 1;
         for track in tracks.iter_mut().rev() {
             track.step = channel;
@@ -71,9 +77,11 @@ impl Frame {
             track.leap = channel;
             channel *= track.stride;
         }
+
         // An odd number of cache lines, so that channels do not map to the same cache sets and evict each
         // other.
         let channel = channel.next_multiple_of(LINE) | LINE;
+
         let taps = combined(&tracks, |axis| (0, axis.dilation, axis.kernel));
         let [planes, rows, _] = tracks;
         let rows = combined(&[planes, rows], |axis| (axis.before, 1, axis.size));
@@ -95,6 +103,7 @@ impl Frame {
                 frame[start + before..][..row.len()].copy_from_slice(row);
                 continue;
             }
+
             for first in 0..columns.stride.min(row.len()) {
                 let track = &mut frame[start + columns.at(before + first)..];
                 match columns.stride {

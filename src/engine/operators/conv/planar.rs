@@ -2,6 +2,9 @@
 //!
 //! It computes one output plane at a time and vectorises over window positions, so it needs no packed weights
 //! and uses all lanes even if a group has a single filter.
+//!
+//! The input is first copied into a [`Frame`], a padded layout in which consecutive window positions are
+//! adjacent. The sums are then computed for one *strip*, a few neighbouring output rows, at a time.
 
 use super::{
     super::{float::Float, sliding::volume},
@@ -25,16 +28,19 @@ pub(super) fn convolve<T: Float>(
     let positions = Positions::new(frame, &[]);
     let size = volume(&shapes.axes, |axis| axis.size);
     let filter_len = shapes.channels * frame.taps.len();
+
     // Positions are accumulated in whole tiles, so some lie past the last output.
     let longest = positions.longest().next_multiple_of(TILE);
     let mut sums = vec![T::zero(); longest];
     let extent = frame.extent(shapes.channels, positions.rows.last().unwrap_or(&0) + longest);
     let mut framed = vec![T::zero(); extent];
     let mut output = Vec::with_capacity(shapes.batch * shapes.groups * shapes.filters * positions.count());
+
     for (input, group) in input.chunks_exact(shapes.channels * size).zip((0..shapes.groups).cycle()) {
         for (channel, framed) in input.chunks_exact(size).zip(framed.chunks_exact_mut(frame.channel)) {
             frame.fill(channel, framed);
         }
+
         for filter in group * shapes.filters..(group + 1) * shapes.filters {
             let weights = &filters[filter * filter_len..][..filter_len];
             let bias = bias.map_or(T::zero(), |bias| bias[filter]);
@@ -47,6 +53,7 @@ pub(super) fn convolve<T: Float>(
             }
         }
     }
+
     output
 }
 

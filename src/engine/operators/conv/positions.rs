@@ -1,4 +1,8 @@
 //! Maps Conv outputs to window positions in a frame, including the positions that a fused MaxPool combines.
+//!
+//! A [`Frame`] is a padded copy of the input in which consecutive window positions are adjacent, so a
+//! position is just an offset. The kernels compute sums for a contiguous range of positions, which includes
+//! unused ones between the rows, and then pick out the outputs with the offsets that are computed here.
 
 use std::ops::Range;
 
@@ -24,6 +28,7 @@ pub(super) struct Positions {
 /// Output rows that are accumulated together.
 pub(super) struct Strip {
     pub(super) rows: Range<usize>,
+    /// The first window position of the strip, and the number of positions that it spans.
     pub(super) start: usize,
     pub(super) length: usize,
 }
@@ -34,11 +39,13 @@ impl Positions {
         let missing = RANK - pool.len();
         let pool: [usize; RANK] = std::array::from_fn(|at| if at < missing { 1 } else { pool[at - missing] });
         let [planes, rows, columns] = &frame.tracks;
+
         let mut starts = Vec::new();
         for plane in 0..planes.axis.out / pool[0] {
             let start = plane * pool[0] * planes.step;
             starts.extend((0..rows.axis.out / pool[1]).map(|row| start + row * pool[1] * rows.step));
         }
+
         let mut others = Vec::new();
         for plane in 0..pool[0] {
             for row in 0..pool[1] {
@@ -46,9 +53,11 @@ impl Positions {
                 others.extend((0..pool[2]).map(|column| start + column));
             }
         }
+
         let width = columns.axis.out / pool[2];
         let step = pool[2];
         let strips = strips(&starts, (width - 1) * step + others.last().unwrap_or(&0) + 1);
+        // The first offset is 0: the output's own position.
         others.remove(0);
         Positions { rows: starts, width, step, others, strips }
     }

@@ -1,4 +1,7 @@
 //! A convolution's shapes, checked against each other before anything is computed.
+//!
+//! Every convolution kernel takes a [`Shapes`]. It also estimates the sizes of buffers and the work, which
+//! are charged to the run's budget so that a model cannot use unbounded memory or time.
 
 use super::super::{
     super::{budget, device::Window, plan::Reason},
@@ -45,6 +48,7 @@ impl Shapes {
         if channels.checked_mul(groups) != Some(width) || !count.is_multiple_of(groups) {
             return Err(misfit());
         }
+
         let axes = sliding.over(sizes, kernel)?;
         Ok(Shapes { batch, groups, channels, filters: count / groups, axes })
     }
@@ -80,16 +84,21 @@ impl Shapes {
 
     /// Returns the output shape. Fails if the output or an intermediate buffer exceeds `limit` elements.
     pub(in crate::operators) fn output(&self, limit: usize) -> Result<Vec<usize>, Reason> {
+        // Check the padded input.
         let padded = |axis: &Axis| axis.size + axis.before + axis.after;
         let mut shape = vec![self.batch, self.groups * self.channels];
         shape.extend(self.axes.iter().map(padded));
         elements(&shape, limit)?;
+
+        // Check the output, and charge for its multiplications.
         shape.truncate(1);
         shape.push(self.groups * self.filters);
         shape.extend(self.axes.iter().map(|axis| axis.out));
         let count = elements(&shape, limit)?;
         let kernel = volume(&self.axes, |axis| axis.kernel);
         budget::products(count, self.channels.saturating_mul(kernel))?;
+
+        // Check the unfolded windows of one tile.
         let positions = volume(&self.axes, |axis| axis.out).min(TILE);
         elements(&[self.channels, kernel, positions], limit)?;
         Ok(shape)

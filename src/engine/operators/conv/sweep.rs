@@ -3,6 +3,11 @@
 //! The accumulators of a block of filters at several positions stay in registers while the weights stream by,
 //! and there is no im2col copy: Georganas et al., "Anatomy of high-performance deep learning convolutions on
 //! SIMD architectures" (SC 2018). It uses the widest vectors that the CPU supports.
+//!
+//! The input is first copied into a *frame*, a padded layout in which each kernel element is at a constant
+//! offset (a *tap*) from the window's position. The loops then run over *blocks* of filters, one filter per
+//! lane; over *strips* of neighbouring output rows; over *passes* of a few input channels; and over *tiles*,
+//! the positions whose sums fit into the registers.
 
 use aligned_vec::avec;
 use pulp::{Simd, WithSimd, bytemuck};
@@ -67,17 +72,20 @@ impl WithSimd for Convolve<'_> {
         let Layout { frame, positions, .. } = self.layout;
         let size = volume(axes, |axis| axis.size);
         let count = positions.count();
+
         // Positions are accumulated in whole tiles, so some lie past the last output.
         let longest = positions.longest() + SUMS.max(MANY);
         let mut sums = avec![0.0; WIDE * S::F32_LANES * longest];
         let mut framed = vec![0.0; frame.extent(channels, positions.rows.last().unwrap_or(&0) + longest)];
         let mut output = vec![0.0; batch * groups * filters * count];
+
         let blocks = self.filters.blocks.len() / groups;
         let inputs = self.input.chunks_exact(channels * size);
         for (number, (input, output)) in inputs.zip(output.chunks_exact_mut(filters * count)).enumerate() {
             for (channel, framed) in input.chunks_exact(size).zip(framed.chunks_exact_mut(frame.channel)) {
                 frame.fill(channel, framed);
             }
+
             for block in &self.filters.blocks[number % groups * blocks..][..blocks] {
                 let output = &mut output[block.first * count..][..block.count * count];
                 for strip in &positions.strips {
@@ -114,7 +122,9 @@ impl Convolve<'_> {
         let (tiles, _) = sums.as_chunks_mut::<P>();
         let Layout { taps, pass, positions, .. } = self.layout;
         let count = strip.length.div_ceil(P);
+
         for (number, own) in weights.chunks(taps.len()).enumerate() {
+            // The weights of the next pass are prefetched during this one, a share with each tile.
             let next = weights[number * taps.len() + own.len()..].get(..own.len()).unwrap_or_default();
             for (tile, held) in tiles.iter_mut().take(count).enumerate() {
                 let prefetch = Prefetch::share(next, tile, count);
@@ -132,6 +142,7 @@ impl Convolve<'_> {
                 *held = sums;
             }
         }
+
         for row in strip.rows.clone() {
             self.row::<S, R>(simd, &sums[positions.rows[row] - strip.start..], row, output);
         }
@@ -152,6 +163,8 @@ impl Convolve<'_> {
                 });
                 *result = if self.filters.relu { most.map(|most| positive(simd, most)) } else { most };
             }
+
+            // The run holds all filters of a position together, but the output has a plane per filter.
             let values: &[f32] = bytemuck::cast_slice(run[..count].as_flattened());
             let size = [count, output.len() / self.layout.positions.count()];
             let position = |position: usize| &values[position * R * S::F32_LANES..];

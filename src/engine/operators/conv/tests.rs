@@ -116,7 +116,8 @@ fn dot(left: &Tensor, right: &Tensor) -> f32 {
 pub(super) fn packed(shapes: &Shapes, inputs: &[Tensor; 3], pool: &[usize]) -> Vec<f32> {
     let [x, w, b] = inputs.each_ref().map(numbers);
     let mut filters = Filters::new(w, b, shapes.groups);
-    (filters.relu, filters.pool) = (true, pool.to_vec());
+    filters.relu = true;
+    filters.pool = pool.to_vec();
     filters.convolve(shapes, x)
 }
 
@@ -137,7 +138,9 @@ pub(super) fn by_the_loop(shapes: &Shapes, inputs: &[Tensor; 3], pool: &[usize])
         for &(out, pool) in sizes.iter().rev() {
             let at = rest % out / pool;
             is_kept &= at < out / pool;
-            (rest, position, step) = (rest / out, position + at * step, step * (out / pool));
+            rest /= out;
+            position += at * step;
+            step *= out / pool;
         }
         if is_kept {
             most[position] = most[position].max(sum);

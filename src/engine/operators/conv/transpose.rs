@@ -1,4 +1,9 @@
 //! ConvTranspose: each input element adds a scaled copy of the kernel to the output.
+//!
+//! The operator is the adjoint of a convolution, and is described here by the [`Shapes`] of that convolution.
+//! The roles are therefore swapped: an axis's `size` is this operator's output, its `out` is this operator's
+//! input, and its padding is cropped from the result. The native kernel is in `col2im`; the other runs on
+//! burn, the tensor library.
 
 use super::{
     super::{
@@ -22,7 +27,9 @@ use super::{
 pub(super) struct Transposed {
     pub(super) sliding: Sliding,
     pub(super) groups: usize,
+    /// `output_padding`: the elements added at the end of each output axis.
     pub(super) extra: Option<Vec<usize>>,
+    /// `output_shape`: the requested size of each spatial axis of the output.
     pub(super) asked: Option<Vec<usize>>,
 }
 
@@ -54,6 +61,7 @@ impl Transposed {
             extra: counts(spec, "output_padding", 0)?,
             asked: counts(spec, "output_shape", 1)?,
         };
+
         let rank = transposed.sliding.kernel.as_ref().map(Vec::len);
         let rank = rank.or_else(|| Some(spec.constant(1)?.shape.len().saturating_sub(2)));
         if rank.is_some_and(|rank| rank > 3) {
@@ -68,10 +76,14 @@ impl Transposed {
         let constant = spec.constant(1);
         let kernel = self.sliding.kernel.as_deref();
         let kernel = kernel.or_else(|| constant.as_ref()?.shape.get(2..)).unwrap_or_default();
-        for (at, &size) in kernel.iter().enumerate().filter(|_| self.sliding.is_same()) {
-            let of = |reason| Refusal::Invalid(reason);
-            let stride = self.sliding.stride(at, kernel.len()).map_err(of)?;
-            let span = Axis::span(size, self.sliding.dilation(at, kernel.len()).map_err(of)?).map_err(of)?;
+        if !self.sliding.is_same() {
+            return Ok(());
+        }
+
+        for (axis, &size) in kernel.iter().enumerate() {
+            let stride = self.sliding.stride(axis, kernel.len()).map_err(Refusal::Invalid)?;
+            let dilation = self.sliding.dilation(axis, kernel.len()).map_err(Refusal::Invalid)?;
+            let span = Axis::span(size, dilation).map_err(Refusal::Invalid)?;
             if span < stride {
                 return Err(Refusal::Unsupported(narrow(span, stride)));
             }
@@ -86,13 +98,15 @@ impl Transposed {
         if shape.contains(&0) {
             return Ok(Tensor { shape, data: zeros(0, dtype) });
         }
+
         let data = each_float!(dtype, F => {
             col2im::convolve::<F>(&shapes, args.elements(0)?, args.elements(1)?, args.optional(2)?).map(F::data)
         })?;
         Ok(Tensor { shape, data })
     }
 
-    /// burn pads both sides alike, so it computes the uncropped result.
+    /// Runs on a burn device. burn pads both sides alike, so it computes the uncropped result, which is
+    /// cropped afterwards.
     pub(super) fn on_device(
         &self,
         operands: &mut Operands<'_, '_, '_>,
@@ -104,11 +118,13 @@ impl Transposed {
             Window { stride: axis.stride, dilation: axis.dilation, padding: (0, uncropped(axis) - covered) }
         };
         let windows: Vec<Window> = shapes.axes.iter().map(window).collect();
+
         let input = operands.get(0)?;
         let filters = operands.get(1)?;
         // burn-ndarray indexes three arrays for each product.
         let products = input.len().saturating_mul(filters.len() / filters.shape()[0]);
         input.charge_on_cpu(products.saturating_mul(budget::COMPUTED))?;
+
         let others = [Some(filters), operands.optional(2)?];
         let layer = Layer::ConvTranspose { windows: &windows, groups: self.groups };
         let mut result = input.layer(layer, &others, &output(&shapes, uncropped), 0)?;
@@ -129,6 +145,7 @@ impl Transposed {
                 "`W` of shape {filters:?} with `group` {groups} is incompatible with `X` of shape {input:?}"
             )
         };
+
         let (&[batch, channels, ref sizes @ ..], &[depth, count, ref kernel @ ..]) =
             (&input[..], &filters[..])
         else {
@@ -146,6 +163,7 @@ impl Transposed {
         if args.has(2) && args.shape(2)?[..] != [width] {
             return Err(format!("expected `B` of shape [{width}], got {:?}", args.shape(2)?));
         }
+
         let axes = (0..sizes.len()).map(|at| self.axis(at, sizes, kernel)).collect::<Result<Axes, _>>()?;
         let shapes =
             Shapes { batch, groups: self.groups, channels: count, filters: channels / self.groups, axes };
@@ -155,6 +173,7 @@ impl Transposed {
         Ok(shapes)
     }
 
+    /// Computes the output size and the cropping of the spatial axis `at`.
     fn axis(&self, at: usize, sizes: &[usize], kernel: &[usize]) -> Result<Axis, Reason> {
         let rank = sizes.len();
         let of = |values: &Option<Vec<usize>>, name: &str| match values {
@@ -165,22 +184,28 @@ impl Transposed {
         if self.sliding.kernel.as_deref().is_some_and(|described| described != kernel) {
             return Err(format!("expected `kernel_shape` to match the spatial shape of `W`, {kernel:?}"));
         }
+
         let size = sizes[at];
         let kernel = kernel[at];
         let stride = self.sliding.stride(at, rank)?;
         let dilation = self.sliding.dilation(at, rank)?;
         let extra = of(&self.extra, "output_padding")?.unwrap_or(0);
+
+        // The natural size is the extent that the copies of the kernel cover.
         let span = Axis::span(kernel, dilation)?;
         let steps = size.checked_sub(1).and_then(|steps| steps.checked_mul(stride));
         let natural = steps.and_then(|steps| steps.checked_add(span));
         let natural = natural.ok_or_else(|| {
             format!("an input axis of size {size} with stride {stride} has no valid output size")
         })?;
+
+        // `output_shape`, or else SAME padding, dictates the size. Without either, `pads` does.
         let same = if self.sliding.is_same() { size.checked_mul(stride) } else { None };
         if same.is_some() && span < stride {
             return Err(narrow(span, stride));
         }
         let asked = of(&self.asked, "output_shape")?.or(same);
+
         let whole = Axis::padded(natural, extra, 0)?;
         let (before, after) = self.sliding.cropped(at, rank, whole, asked)?;
         let to = match asked {

@@ -34,6 +34,7 @@ pub(super) fn suits(shapes: &Shapes, input: &DeviceTensor, output: &[usize]) -> 
     shapes.filters >= LEAST && unfolded > 0 && elements.saturating_mul(input.dtype().size()) <= budget::left()
 }
 
+/// Unfolds the input on the host, multiplies the filters by it on the device, and adds the bias.
 pub(super) fn convolve(
     operands: &mut Operands<'_, '_, '_>,
     shapes: &Shapes,
@@ -44,8 +45,10 @@ pub(super) fn convolve(
     let count = shape.iter().product::<usize>();
     budget::check_memory(count * input.dtype().size())?;
     budget::computed(count)?;
+
     let windows = each_float!(input.dtype(), F => Ok(F::data(unfolded(shapes, &F::owned(input.data)?))))?;
     let windows = operands.upload(Tensor::new(shape, windows))?;
+
     let filters = operands.get(1)?.reshape(&[shapes.groups, shapes.filters, shape[2]])?;
     let mut sums = multiply(&filters, &windows)?;
     if let Some(bias) = operands.optional(2)? {
@@ -59,6 +62,7 @@ fn unfolded<T: Float>(shapes: &Shapes, input: &[T]) -> Vec<T> {
     let axes = shapes.axes.as_slice();
     let [size, kernel, out] =
         [volume(axes, |axis| axis.size), volume(axes, |axis| axis.kernel), volume(axes, |axis| axis.out)];
+
     let mut windows = vec![T::zero(); input.len() / size * kernel * out];
     for (channel, windows) in input.chunks_exact(size).zip(windows.chunks_exact_mut(kernel * out)) {
         each_element(axes, |element| {

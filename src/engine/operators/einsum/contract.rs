@@ -1,4 +1,8 @@
 //! Einsum's pairwise contraction: multiplies two tensors, and sums over the labels that are no longer needed.
+//!
+//! A *label* names an axis, like `i`, `j` and `k` in `ij,jk->ik`. It is needed as long as a later operand or
+//! the output has it, which [`Remaining`] tracks. Each contraction permutes the axes of both tensors so that
+//! it becomes one batched matrix product.
 
 use std::collections::BTreeMap;
 
@@ -34,11 +38,14 @@ impl Remaining {
     /// Returns a copy that also counts the uses in `labels`.
     fn and(&self, labels: &[Label]) -> Remaining {
         let mut count = self.0.clone();
-        labels.iter().for_each(|label| *count.entry(*label).or_default() += 1);
+        for label in labels {
+            *count.entry(*label).or_default() += 1;
+        }
         Remaining(count)
     }
 
-    fn asked(&self, label: Label) -> bool {
+    /// Whether a later operand or the output has this label.
+    fn is_needed(&self, label: Label) -> bool {
         self.0.get(&label).is_some_and(|count| *count > 0)
     }
 }
@@ -53,6 +60,7 @@ pub(super) struct Labelled<T> {
 impl<T: Number> Labelled<T> {
     /// Takes the diagonal of axes with the same label, and drops axes of size 1 that are broadcast.
     pub(super) fn new(labels: &[Label], shape: &[usize], data: &[T], sizes: &BTreeMap<Label, usize>) -> Self {
+        // The label, size and stride of each axis. Adding the strides of two axes steps along their diagonal.
         let mut named: Vec<(Label, usize, usize)> = Vec::new();
         for ((label, &size), &step) in labels.iter().zip(shape).zip(&row_major(shape)) {
             match named.iter_mut().find(|(other, ..)| other == label) {
@@ -61,6 +69,7 @@ impl<T: Number> Labelled<T> {
                 None => {}
             }
         }
+
         let shape: Dims = named.iter().map(|(_, size, _)| *size).collect();
         let steps: Dims = named.iter().map(|(.., step)| *step).collect();
         let data = walked(data, &shape, &steps);
@@ -90,11 +99,12 @@ impl<T: Number> Labelled<T> {
 
     /// Sums over the labels that are no longer needed.
     pub(super) fn reduced(self, remaining: &Remaining) -> Self {
-        let kept = self.axes(|label| remaining.asked(label));
-        let summed = self.axes(|label| !remaining.asked(label));
+        let kept = self.axes(|label| remaining.is_needed(label));
+        let summed = self.axes(|label| !remaining.is_needed(label));
         if summed.is_empty() {
             return self;
         }
+
         let size = self.size(&summed);
         let data = self.arranged(&[&kept[..], &summed].concat());
         let sum = |group: &[T]| group.iter().fold(T::of_f64(0.0), |sum, value| sum.add(*value));
@@ -118,11 +128,15 @@ impl<T: Number> Labelled<T> {
         let of_right = remaining.and(&self.labels);
         let left = self.reduced(&of_left);
         let right = other.reduced(&of_right);
+
+        // A shared label is a batch axis if it is still needed, and is summed over otherwise. The unshared
+        // labels are the rows and the columns of the product.
         let shared = left.axes(|label| right.axis(label).is_some());
         let (batch, inner): (Vec<usize>, Vec<usize>) =
-            shared.into_iter().partition(|&at| remaining.asked(left.labels[at]));
+            shared.into_iter().partition(|&axis| remaining.is_needed(left.labels[axis]));
         let rows = left.axes(|label| right.axis(label).is_none());
         let columns = right.axes(|label| left.axis(label).is_none());
+
         let in_right = |axes: &[usize]| -> Vec<usize> {
             axes.iter().filter_map(|&at| right.axis(left.labels[at])).collect()
         };
@@ -130,6 +144,7 @@ impl<T: Number> Labelled<T> {
         let b = right.arranged(&[&in_right(&batch)[..], &columns, &in_right(&inner)].concat());
         let sizes = [left.size(&batch), left.size(&rows), right.size(&columns), left.size(&inner)];
         budget::products(elements(&sizes[..3], limits.elements)?, sizes[3])?;
+
         let mut product = left.named(&[&batch[..], &rows].concat(), multiplied(&a, &b, sizes));
         product.labels.extend(columns.iter().map(|&at| right.labels[at]));
         product.shape.extend(columns.iter().map(|&at| right.shape[at]));

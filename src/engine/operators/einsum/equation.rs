@@ -1,4 +1,8 @@
 //! Parses Einsum's `equation` and matches its labels to the axes of the inputs.
+//!
+//! An equation such as `...ij,...jk->...ik` has one *term* for each input and one for the output. A letter
+//! names one axis, and an ellipsis stands for all axes that have no letter. The text is parsed at load; the
+//! ellipses are resolved when the shapes are known.
 
 use std::collections::BTreeMap;
 
@@ -70,6 +74,7 @@ impl Equation {
             Some((left, right)) => (left, Some(right)),
             None => (text.as_str(), None),
         };
+
         let inputs = left.split(',').map(Term::parse).collect::<Result<Vec<_>, _>>()?;
         if inputs.len() != tensors {
             return Err(format!(
@@ -77,6 +82,7 @@ impl Equation {
                 inputs.len()
             ));
         }
+
         let output = match right {
             Some(right) => Term::parse(right)?,
             None => implied(&inputs),
@@ -88,12 +94,13 @@ impl Equation {
                 "`equation` `{text}` has an output label that is repeated or appears in no input"
             ));
         }
+
         Ok(Equation { inputs, output })
     }
 
     /// Matches the equation to the input shapes, and finds the size of each label.
     pub(super) fn labels(&self, shapes: &[&[usize]]) -> Result<Labels, Reason> {
-        let mut most = 0;
+        let mut max_ellipsis_rank = 0;
         let mut inputs = Vec::with_capacity(shapes.len());
         let mut sizes = BTreeMap::new();
         for (term, shape) in self.inputs.iter().zip(shapes) {
@@ -107,7 +114,9 @@ impl Equation {
             if ellipsis_rank > 0 && term.ellipsis.is_none() {
                 return Err(misfit());
             }
-            most = most.max(ellipsis_rank);
+            max_ellipsis_rank = max_ellipsis_rank.max(ellipsis_rank);
+
+            // Axes with the same label must have the same size, except that size 1 broadcasts in an ellipsis.
             let labels = term.labels(ellipsis_rank);
             for (label, &size) in labels.iter().zip(*shape) {
                 match (sizes.insert(*label, size), label) {
@@ -125,10 +134,11 @@ impl Equation {
             }
             inputs.push(labels);
         }
-        if most > 0 && self.output.ellipsis.is_none() {
+
+        if max_ellipsis_rank > 0 && self.output.ellipsis.is_none() {
             return Err("expected an ellipsis in the output of `equation`, since an input has one".to_owned());
         }
-        let ellipsis_rank = if self.output.ellipsis.is_some() { most } else { 0 };
+        let ellipsis_rank = if self.output.ellipsis.is_some() { max_ellipsis_rank } else { 0 };
         Ok(Labels { inputs, output: self.output.labels(ellipsis_rank), sizes })
     }
 }
@@ -136,7 +146,10 @@ impl Equation {
 /// The output of an implicit equation: the ellipsis, then the letters that occur once, in alphabetical order.
 fn implied(inputs: &[Term]) -> Term {
     let mut count: BTreeMap<char, usize> = BTreeMap::new();
-    inputs.iter().flat_map(|input| &input.letters).for_each(|letter| *count.entry(*letter).or_default() += 1);
+    for letter in inputs.iter().flat_map(|input| &input.letters) {
+        *count.entry(*letter).or_default() += 1;
+    }
+
     let letters = count.into_iter().filter(|(_, count)| *count == 1).map(|(letter, _)| letter).collect();
     let ellipsis = inputs.iter().any(|input| input.ellipsis.is_some()).then_some(0);
     Term { letters, ellipsis }

@@ -1,4 +1,7 @@
-//! Einsum: sums of products over labelled axes, contracting the inputs from left to right.
+//! Einsum: sums of products over labelled axes, such as the matrix product `ij,jk->ik`.
+//!
+//! `equation` gives each axis its label. The inputs are then contracted in pairs from left to right, and a
+//! label is summed over as soon as neither a later input nor the output has it.
 
 mod contract;
 mod equation;
@@ -29,6 +32,7 @@ pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
             return Err(Refusal::invalid("expected all inputs to have the same type"));
         }
     }
+
     match dtype {
         DType::F16 | DType::Bool | DType::Str => {
             Err(Refusal::invalid(format!("expected numeric inputs, got {dtype}")))
@@ -66,6 +70,7 @@ fn evaluate<T: Number + Element>(
     for view in views {
         operands.push((view.shape(), T::of(*view).ok_or("expected all inputs to have the same type")?));
     }
+
     let (shape, data) = summed(equation, &operands, limits)?;
     Ok(Tensor { shape, data: T::data(data) })
 }
@@ -76,6 +81,7 @@ pub(crate) fn einsum_labels(equation: &str, shapes: &[&[usize]]) -> Option<(Vec<
     let labels = Equation::parse(equation, shapes.len()).ok()?.labels(shapes).ok()?;
     let summed = labels.sizes.keys().filter(|label| !labels.output.contains(label));
     let order: Vec<_> = labels.output.iter().chain(summed).collect();
+
     let numbered = labels
         .inputs
         .iter()
@@ -91,6 +97,7 @@ fn summed<T: Number>(
 ) -> Result<(Vec<usize>, Vec<T>), Reason> {
     let shapes: Vec<&[usize]> = operands.iter().map(|(shape, _)| *shape).collect();
     let labels = equation.labels(&shapes)?;
+
     let mut remaining = Remaining::new(&labels);
     let mut product: Option<Labelled<T>> = None;
     for (inputs, (shape, data)) in labels.inputs.iter().zip(operands) {
@@ -101,6 +108,7 @@ fn summed<T: Number>(
             Some(product) => product.times(operand, &remaining, limits)?,
         });
     }
+
     let product = product.ok_or("expected at least one input")?;
     product.ordered(&labels.output, limits)
 }

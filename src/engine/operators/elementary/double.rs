@@ -1,5 +1,8 @@
 //! Elementary functions of `f64`, and the `f32` functions that are computed in `f64`. The polynomials are
 //! Taylor series.
+//!
+//! Unlike calls to the standard library, these functions can be vectorized. Each reduces its argument to a
+//! small range, evaluates a polynomial there, and undoes the reduction with bit operations.
 
 use std::f64::consts::{FRAC_1_PI, FRAC_1_SQRT_2, LOG2_E};
 
@@ -10,7 +13,7 @@ use crate::{
     simd::{dispatch_interleaved, map_registers, vectorized},
 };
 
-/// Adding this rounds to an integer, which is then in the low bits.
+/// `1.5 * 2^52`. Adding this rounds to an integer, which is then in the low bits.
 pub(super) const ROUNDER: f64 = 6_755_399_441_055_744.0;
 /// Constants in two parts. Products of the first with integers of up to 20 bits are exact.
 const LN_2: (f64, f64) = (f64::from_bits(0x3fe6_2e42_fee0_0000), 1.908_214_929_270_587_7e-10);
@@ -38,9 +41,12 @@ fn parts<S: Simd>(simd: S, x: F64s<S>) -> (F64s<S>, F64s<S>) {
         [6.0, 2.0],
     ];
     let of = |value| simd.splat_f64s(value);
+
+    // `x = n * ln 2 + r`. The local `n` holds the negated integer, so that multiply-add subtracts.
     let bits = simd.mul_add_e_f64s(x, of(LOG2_E), of(ROUNDER));
     let n = simd.sub_f64s(of(ROUNDER), bits);
     let r = simd.mul_add_e_f64s(n, of(LN_2.1), simd.mul_add_e_f64s(n, of(LN_2.0), x));
+
     let square = simd.mul_f64s(r, r);
     let mut odd = of(1.0 / FACTORIALS[0][0]);
     let mut even = of(1.0 / FACTORIALS[0][1]);
@@ -73,6 +79,7 @@ fn logistic<S: Simd>(simd: S, x: F64s<S>) -> F64s<S> {
     simd.div_f64s(one, simd.add_f64s(one, exp(simd, simd.neg_f64s(x))))
 }
 
+/// `tanh(|x|) = m / (m + 2)` with `m = exp(2 |x|) - 1`. The sign of `x` is restored at the end.
 #[inline(always)]
 fn tanh<S: Simd>(simd: S, x: F64s<S>) -> F64s<S> {
     let size = simd.abs_f64s(x);
@@ -117,10 +124,13 @@ impl WithSimd for Apply<'_> {
 /// The natural logarithm, by the method of [`super::ln`].
 #[inline(always)]
 pub(crate) fn ln(x: f64) -> f64 {
+    // Split `x` into `2^n * (1 + f)`. A subnormal number is first scaled into the normal range.
     let (normal, bias) = if x < f64::MIN_POSITIVE { (x * (1_u64 << 54) as f64, 1077.0) } else { (x, 1023.0) };
     let bits = normal.to_bits().wrapping_add(1.0_f64.to_bits() - FRAC_1_SQRT_2.to_bits());
     let n = f64::from_bits(ROUNDER.to_bits() + (bits >> 52)) - ROUNDER - bias;
     let f = f64::from_bits(bits % (1 << 52) + FRAC_1_SQRT_2.to_bits()) - 1.0;
+
+    // `ln(1 + f) = 2 atanh(s)`.
     let s = f / (2.0 + f);
     let z = s * s;
     let low = cubic(z, [2.0 / 3.0, 2.0 / 5.0, 2.0 / 7.0, 2.0 / 9.0]);
@@ -128,6 +138,7 @@ pub(crate) fn ln(x: f64) -> f64 {
     let fourth = (z * z) * (z * z);
     let series = z * (low + fourth * (high + fourth * (2.0 / 19.0)));
     let ln = n * LN_2.0 + (f + (n * LN_2.1 + s * (series - f)));
+
     let outside = if x == 0.0 { f64::NEG_INFINITY } else { f64::NAN };
     let ln = if x > 0.0 { ln } else { outside };
     if x == f64::INFINITY { x } else { ln }
@@ -144,6 +155,8 @@ pub(crate) fn powers(bases: &[f32], exponents: &[f32], out: &mut [f32]) {
             *wide = f64::from(exponent) * ln(base.into());
         });
         Double::Exp.apply(wide);
+
+        // `exp(exponent * ln(base))` is wrong for negative bases, and NaN for cases such as `0^0`.
         for (at, out) in out.iter_mut().enumerate() {
             let is_special = wide[at].is_nan() || bases[at].is_sign_negative();
             *out = if is_special { bases[at].powf(exponents[at]) } else { wide[at] as f32 };
@@ -165,16 +178,19 @@ fn waves(values: &mut [f32], phase: f64, exact: fn(f32) -> f32) {
     if values.iter().fold(false, |any, x| any | is_huge(*x)) {
         return values.iter_mut().for_each(|x| *x = if is_huge(*x) { exact(*x) } else { wave(*x, phase) });
     }
+
     vectorized!(for x in values {
         *x = wave(*x, phase);
     });
 }
 
+/// `sin(x + phase * pi)`. Subtracts the nearest multiple of pi, and flips the sign if that multiple is odd.
 #[inline(always)]
 fn wave(x: f32, phase: f64) -> f32 {
     let n = f64::from(x) * FRAC_1_PI + phase + ROUNDER;
     let turns = n - ROUNDER - phase;
     let r = f64::from(x) - turns * PI.0 - turns * PI.1;
+
     let z = r * r;
     let high = 1.0 / 362_880.0 + z * (-1.0 / 39_916_800.0 + z * (1.0 / 6_227_020_800.0));
     let sine = r * (cubic(z, [1.0, -1.0 / 6.0, 1.0 / 120.0, -1.0 / 5_040.0]) + (z * z) * (z * z) * high);
@@ -189,7 +205,8 @@ mod tests {
         let magnitudes = (0..=u64::MAX).step_by(0x0002_0369_cd03_69cf).map(f64::from_bits);
         let ordinary = (-75_000..75_000).map(|at| f64::from(at) / 99.7);
         for x in magnitudes.chain(ordinary).chain([f64::INFINITY, f64::NEG_INFINITY, f64::NAN, -0.0, 1.0]) {
-            let (given, exact) = (function(x), exact(x));
+            let given = function(x);
+            let exact = exact(x);
             let is_near = given.to_bits().abs_diff(exact.to_bits()) <= 4;
             assert!(is_near || (given.is_nan() && exact.is_nan()), "at {x:e}: {given:e}, not {exact:e}");
         }

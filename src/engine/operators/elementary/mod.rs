@@ -49,6 +49,8 @@ fn parts<S: Simd>(simd: S, x: F32s<S>, bias: f32) -> (S::u32s, F32s<S>) {
     let whole = of(ROUNDER + bias);
     let n = simd.mul_add_e_f32s(x, of(std::f32::consts::LOG2_E), whole);
     let bits = simd.transmute_u32s_f32s(n);
+
+    // This is `-n`, so that multiply-add subtracts `n * ln 2`.
     let n = simd.sub_f32s(whole, n);
     let r = simd.mul_add_e_f32s(n, of(LN_2.1), simd.mul_add_e_f32s(n, of(LN_2.0), x));
     (bits, simd.mul_add_e_f32s(simd.mul_f32s(r, r), polynomial(simd, r, POWERS), r))
@@ -130,8 +132,12 @@ fn ln<S: Simd>(simd: S, x: F32s<S>) -> F32s<S> {
     const LEAST: u32 = std::f32::consts::FRAC_1_SQRT_2.to_bits();
     let of = |value| simd.splat_f32s(value);
     let word = |value| simd.splat_u32s(value);
+
+    // A subnormal number is scaled by `2^24` into the normal range.
     let normal = if_less(simd, x, of(f32::MIN_POSITIVE), simd.mul_f32s(x, of(16_777_216.0)), x);
     let bias = if_less(simd, x, of(f32::MIN_POSITIVE), of(ROUNDER + 127.0 + 24.0), of(ROUNDER + 127.0));
+
+    // The offset moves the mantissa into the range from `sqrt(1/2)` to `sqrt 2`.
     let bits = simd.add_u32s(simd.transmute_u32s_f32s(normal), word(1.0_f32.to_bits() - LEAST));
     let n = simd.transmute_f32s_u32s(
         simd.or_u32s(simd.wrapping_dyn_shr_u32s(bits, word(23)), word(ROUNDER.to_bits())),
@@ -139,6 +145,8 @@ fn ln<S: Simd>(simd: S, x: F32s<S>) -> F32s<S> {
     let mantissa =
         simd.transmute_f32s_u32s(simd.add_u32s(simd.and_u32s(bits, word((1 << 23) - 1)), word(LEAST)));
     let ln = ln_of_parts(simd, simd.sub_f32s(n, bias), simd.sub_f32s(mantissa, of(1.0)));
+
+    // Negative numbers give NaN, and zero gives `-inf`. Infinity and NaN pass through.
     let outside = if_less(simd, x, of(0.0), of(f32::NAN), of(f32::NEG_INFINITY));
     if_less(simd, x, of(f32::INFINITY), if_less(simd, of(0.0), x, ln, outside), x)
 }
@@ -160,24 +168,28 @@ fn erf<S: Simd>(simd: S, x: F32s<S>) -> F32s<S> {
         -2.471_633_2,
         -1.594_097_3,
     ];
+
     let of = |value| simd.splat_f32s(value);
     let size = simd.abs_f32s(x);
     let sign = simd.xor_f32s(x, size);
     let size = if_less(simd, of(4.0), size, of(4.0), size);
+
     let near = simd.mul_add_e_f32s(polynomial(simd, simd.mul_f32s(size, size), NEAR), size, size);
     let (n, rest) = parts(simd, polynomial(simd, simd.sub_f32s(size, of(SEAM)), FAR), 127.0);
     let power = power(simd, n);
     let far = simd.sub_f32s(of(1.0), simd.mul_add_e_f32s(power, rest, power));
+
     simd.or_f32s(if_less(simd, of(SEAM), size, far, near), sign)
 }
 
+/// `x * (1 + erf(x / sqrt 2)) / 2`.
 #[inline(always)]
 fn gelu<S: Simd>(simd: S, x: F32s<S>) -> F32s<S> {
     let erf = erf(simd, simd.mul_f32s(x, simd.splat_f32s(std::f32::consts::FRAC_1_SQRT_2)));
     simd.mul_f32s(x, polynomial(simd, erf, [0.5, 0.5]))
 }
 
-/// Uses `(1 + tanh(y)) / 2 = logistic(2 y)`.
+/// GELU's approximation by a hyperbolic tangent. Uses `(1 + tanh(y)) / 2 = logistic(2 y)`.
 #[inline(always)]
 fn gelu_tanh<S: Simd>(simd: S, x: F32s<S>) -> F32s<S> {
     /// `2 sqrt(2 / pi)`.
@@ -191,6 +203,8 @@ fn gelu_tanh<S: Simd>(simd: S, x: F32s<S>) -> F32s<S> {
 fn softplus<S: Simd>(simd: S, x: F32s<S>) -> F32s<S> {
     let of = |value| simd.splat_f32s(value);
     let small = exp(simd, simd.neg_f32s(simd.abs_f32s(x)));
+
+    // Above the seam, `1 + small` is written as `2 * (1 + f)`, to stay in the range of `ln_of_parts`.
     let seam = of(std::f32::consts::SQRT_2 - 1.0);
     let f = if_less(simd, small, seam, small, polynomial(simd, small, [0.5, -0.5]));
     simd.add_f32s(
@@ -208,6 +222,7 @@ fn mish<S: Simd>(simd: S, x: F32s<S>) -> F32s<S> {
     if_less(simd, simd.splat_f32s(10.0), x, x, simd.mul_f32s(x, tanh))
 }
 
+/// See [`Elementary::Elu`].
 #[inline(always)]
 fn elu<S: Simd>(simd: S, x: F32s<S>, [above, below, width]: [f32; 3]) -> F32s<S> {
     let of = |value| simd.splat_f32s(value);
@@ -263,6 +278,7 @@ impl WithSimd for Apply<'_> {
                 map_registers!(self.values, S::as_mut_simd_f32s, |$x| $result)
             };
         }
+
         match self.function {
             Elementary::Exp => each!(|x| exp(simd, x)),
             Elementary::Tanh => each!(|x| tanh(simd, x)),
@@ -297,6 +313,7 @@ fn exp_in_64(x: f64) -> f64 {
     let x = x.clamp(-200.0, 200.0);
     let n = x * std::f64::consts::LOG2_E + ROUNDER;
     let r = x - (n - ROUNDER) * std::f64::consts::LN_2;
+
     // Unrolled by hand, because the compiler does not vectorize a loop that contains another.
     let sum = ((r * (1.0 / 3_628_800.0) + 1.0 / 362_880.0) * r + 1.0 / 40_320.0) * r + 1.0 / 5_040.0;
     let sum = ((sum * r + 1.0 / 720.0) * r + 1.0 / 120.0) * r + 1.0 / 24.0;

@@ -1,4 +1,7 @@
-//! If: runs `then_branch` or `else_branch`, depending on a condition.
+//! If: runs the subgraph `then_branch` or `else_branch`, depending on a condition.
+//!
+//! Both are compiled at load. They have no inputs of their own, but may read values of the enclosing graph,
+//! and they must agree on their output types.
 
 use smallvec::SmallVec;
 
@@ -14,6 +17,7 @@ pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal
     if spec.dtype(0)? != DType::Bool {
         return Err(Refusal::invalid("expected `cond` of type bool"));
     }
+
     let yes = given(spec.body("then_branch")?, 0)?;
     let no = given(spec.body("else_branch")?, 0)?;
     if yes != no {
@@ -31,6 +35,7 @@ pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal
 pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let yes = Inner::new(spec, "then_branch")?;
     let no = Inner::new(spec, "else_branch")?;
+
     Ok(Kernel::host_many(move |args| {
         let TensorView::Bool { data: &[condition], .. } = args.view(0)? else {
             return Err("expected `cond` to hold exactly one bool".to_owned());

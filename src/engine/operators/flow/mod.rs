@@ -1,5 +1,9 @@
 //! Control flow: If, Loop and Scan. Each subgraph is compiled to its own routine, which the node's kernel
 //! executes with separate slots.
+//!
+//! A subgraph has two kinds of input. Its *formals* are those that it declares, and that the operator passes,
+//! such as a loop's counter. Its *captures* are the values of the enclosing graph that it reads; the node has
+//! them as additional inputs after its own.
 
 pub(super) mod branch;
 pub(super) mod repeat;
@@ -33,6 +37,7 @@ fn given(body: &Body, formals: usize) -> Result<Vec<DType>, Refusal> {
         let reason = format!("expected a subgraph with {formals} inputs, got {}", body.formals());
         return Err(Refusal::invalid(reason));
     }
+
     let dtype = |output: &Output| match &body.graph.value(output.value).kind {
         Type::Tensor(dtype) => Ok(*dtype),
         Type::Foreign(kind) => {
@@ -45,7 +50,8 @@ fn given(body: &Body, formals: usize) -> Result<Vec<DType>, Refusal> {
     body.graph.outputs.iter().map(dtype).collect()
 }
 
-/// Checks that loop-carried values keep their types from one iteration to the next.
+/// Checks that loop-carried values keep their types from one iteration to the next. They are the inputs of
+/// `body` from `first` on, and `given` holds the types of the matching outputs.
 fn carried(body: &Body, first: usize, given: &[DType]) -> Result<(), Refusal> {
     for ((id, port), dtype) in body.graph.inputs[first..body.formals()].iter().zip(given) {
         let kind = &body.graph.value(*id).kind;
@@ -97,6 +103,7 @@ impl Inner {
         for &capture in &self.captures {
             inputs.push(Slot::Borrowed(args.view(capture)?));
         }
+
         let outputs = self.routine.execute(inputs.into_iter(), args.run(), &mut |_, _| {});
         outputs.map_err(|error| error.to_string())
     }

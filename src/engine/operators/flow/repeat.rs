@@ -1,4 +1,9 @@
 //! Loop: runs `body` until the trip count is reached or the condition becomes false.
+//!
+//! The node's inputs are the optional trip count `M`, the optional condition `cond`, and the initial
+//! *loop-carried* values. The subgraph `body` takes the iteration number, the condition and the carried
+//! values. It returns the next condition, the next carried values, and the *scan outputs*, which are stacked
+//! over all iterations. The node outputs the final carried values, followed by those stacks.
 
 use smallvec::SmallVec;
 
@@ -18,6 +23,7 @@ use super::{
 /// The number of inputs before the loop-carried values: `M` and `cond`.
 const FIRST: usize = 2;
 
+/// The types of the inputs of `body`: the iteration number, the condition and the loop-carried values.
 pub(super) fn formals(spec: &Spec<'_>) -> Result<Vec<Type>, Refusal> {
     let counters = [DType::I64, DType::Bool].map(|dtype| Ok(Type::Tensor(dtype)));
     let carried = (FIRST..spec.body("body")?.own).map(|input| spec.kind(input));
@@ -31,6 +37,7 @@ pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal
             return Err(Refusal::invalid(format!("expected input {input} to have type {dtype}")));
         }
     }
+
     let count = body.own.saturating_sub(FIRST);
     let types = given(body, FIRST + count)?;
     match types.split_first() {
@@ -50,7 +57,7 @@ fn has_own(spec: &Spec<'_>, body: &Body, input: usize) -> bool {
 }
 
 /// Whether `body` always outputs its input condition or the constant true.
-fn goes_on(body: &Body) -> bool {
+fn never_stops(body: &Body) -> bool {
     let (Some((condition, _)), Some(next)) = (body.graph.inputs.get(1), body.graph.outputs.first()) else {
         return false;
     };
@@ -62,11 +69,12 @@ pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let body = spec.body("body")?;
     let has_condition = has_own(spec, body, 1);
     // Without `cond`, the specification ignores the body's condition, but existing runtimes obey it.
-    if !has_condition && !goes_on(body) {
+    if !has_condition && !never_stops(body) {
         return Err(Refusal::unsupported(
             "a `body` that computes a condition while the input `cond` is omitted",
         ));
     }
+
     let outputs = &body.graph.outputs;
     let count = body.own.saturating_sub(FIRST);
     let collected = outputs.iter().skip(1 + count).zip(types(spec)?.into_iter().skip(count));
@@ -85,6 +93,7 @@ struct Repeat {
     inner: Inner,
     has_count: bool,
     has_condition: bool,
+    /// The number of loop-carried values.
     carried: usize,
     /// The type and declared shape of each scan output.
     collected: Vec<(DType, Vec<usize>)>,
@@ -93,17 +102,19 @@ struct Repeat {
 
 impl Repeat {
     fn run(&self, args: &mut Args<'_, '_>) -> Result<Vec<Tensor>, Reason> {
-        let most = if self.has_count { *one(args.i64(0)?, "`M`")? } else { i64::MAX };
+        let trip_count = if self.has_count { *one(args.i64(0)?, "`M`")? } else { i64::MAX };
         let mut condition = !self.has_condition || condition(args.view(1)?)?;
         let mut carried = args.take_all(FIRST..FIRST + self.carried)?;
         let mut stacks: Vec<Stack> =
             self.collected.iter().map(|(dtype, _)| Stack::new(Data::empty(*dtype), self.limits)).collect();
+
         let mut round = 0;
-        while round < most && condition {
+        while round < trip_count && condition {
             args.round(self.limits.steps)?;
             let counters = [Tensor::i64([], vec![round]), Tensor::new([], Data::Bool(vec![condition]))];
             let given = counters.into_iter().chain(std::mem::take(&mut carried)).map(Slot::Host);
             let mut outputs = self.inner.run(args, given)?.into_iter();
+
             condition = self::condition(outputs.next().ok_or("`body` returned no condition")?.view())?;
             carried.extend(outputs.by_ref().take(self.carried));
             for (stack, tensor) in stacks.iter_mut().zip(outputs) {
@@ -111,6 +122,7 @@ impl Repeat {
             }
             round += 1;
         }
+
         for (stack, (_, shape)) in stacks.into_iter().zip(&self.collected) {
             carried.push(stack.finish(0, false, shape)?);
         }

@@ -1,5 +1,9 @@
 //! Scan: runs `body` on each slice of the scan inputs along an axis, carrying state variables between
 //! iterations.
+//!
+//! The node's inputs are the initial state variables, followed by the scan inputs. The subgraph `body` takes
+//! the state and one slice of each scan input, and returns the next state and one slice of each scan output.
+//! The node outputs the final state, followed by the stacked scan outputs.
 
 use smallvec::SmallVec;
 
@@ -27,6 +31,7 @@ fn first(spec: &Spec<'_>) -> usize {
     usize::from(spec.version() < WITHOUT_BATCH)
 }
 
+/// The types of the inputs of `body`: the state variables, then the scan inputs.
 pub(super) fn formals(spec: &Spec<'_>) -> Result<Vec<Type>, Refusal> {
     (first(spec)..spec.body("body")?.own).map(|input| spec.kind(input)).collect()
 }
@@ -45,6 +50,7 @@ pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal
     if first(spec) == 1 && spec.has(0) {
         return Err(Refusal::unsupported("the input `sequence_lens`"));
     }
+
     let (states, inputs) = parts(spec)?;
     let body = spec.body("body")?;
     let types = given(body, states + inputs)?;
@@ -80,6 +86,7 @@ pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let batched = first(spec) == 1;
     let backwards = if batched { "directions" } else { "scan_input_directions" };
     let shapes = spec.body("body")?.graph.outputs.iter().map(|output| declared(&output.shape));
+
     let scan = Scan {
         inner: Inner::new(spec, "body")?,
         first: first(spec),
@@ -95,6 +102,7 @@ pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         given: types.into_iter().zip(shapes).collect(),
         limits: *spec.limits(),
     };
+
     Ok(Kernel::host_many(move |args| {
         let tensors = if batched { scan.batch(args) } else { scan.single(args) };
         tensors.map(SmallVec::from_vec)
@@ -103,7 +111,9 @@ pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
 
 struct Scan {
     inner: Inner,
+    /// The index of the node's first state variable.
     first: usize,
+    /// The number of state variables.
     states: usize,
     /// The axis of each scan input and output, and whether it is traversed in reverse.
     inputs: Vec<(i64, bool)>,
@@ -114,6 +124,7 @@ struct Scan {
 }
 
 impl Scan {
+    /// Opset 9 and later: the inputs are a single sequence.
     fn single(&self, args: &mut Args<'_, '_>) -> Result<Vec<Tensor>, Reason> {
         let states = args.take_all(0..self.states)?;
         let input = |input: usize| args.view(self.states + input);
@@ -130,6 +141,7 @@ impl Scan {
             Some([size, rest @ ..]) if rest.iter().all(|other| other == size) => *size,
             _ => return Err("expected all inputs to have the same batch size".to_owned()),
         };
+
         let mut stacks: Vec<Stack> =
             self.given.iter().map(|(dtype, _)| Stack::new(Data::empty(*dtype), self.limits)).collect();
         for entry in 0..size {
@@ -140,6 +152,7 @@ impl Scan {
                 stack.push(&tensor)?;
             }
         }
+
         let finish = |(stack, (_, shape)): (Stack, &(DType, Vec<usize>))| stack.finish(0, false, shape);
         stacks.into_iter().zip(&self.given).map(finish).collect()
     }
@@ -163,6 +176,7 @@ impl Scan {
         if rest.iter().any(|other| *other != length) {
             return Err(format!("expected scan inputs of equal length, got {lengths:?}"));
         }
+
         let collected = &self.given[self.states..];
         let mut stacks: Vec<Stack> =
             collected.iter().map(|(dtype, _)| Stack::new(Data::empty(*dtype), self.limits)).collect();
@@ -173,12 +187,14 @@ impl Scan {
                     (*view, *at, if *backwards { length - 1 - round } else { round })
                 }))?;
             let given = std::mem::take(&mut states).into_iter().chain(slices).map(Slot::Host);
+
             let mut outputs = self.inner.run(args, given)?.into_iter();
             states.extend(outputs.by_ref().take(self.states));
             for (stack, tensor) in stacks.iter_mut().zip(outputs) {
                 stack.push(&tensor)?;
             }
         }
+
         for ((stack, (_, shape)), (at, backwards)) in stacks.into_iter().zip(collected).zip(&self.outputs) {
             states.push(stack.finish(*at, *backwards, shape)?);
         }
@@ -186,7 +202,8 @@ impl Scan {
     }
 }
 
-/// Copies one slice of each tensor, after checking that all of them fit the memory budget.
+/// Copies one slice of each tensor, after checking that all of them fit the memory budget. Each item is a
+/// tensor, an axis, and an index along that axis.
 fn slices<'a>(
     of: impl Iterator<Item = (TensorView<'a>, usize, usize)> + Clone,
 ) -> Result<Vec<Tensor>, Reason> {
@@ -194,6 +211,7 @@ fn slices<'a>(
     Ok(of.map(|(view, at, index)| slice(view, at, index)).collect())
 }
 
+/// The memory that a slice needs, in bytes, including the text of its strings.
 fn slice_bytes(view: TensorView<'_>, at: usize, index: usize) -> usize {
     let (before, along, after) = around(view.shape(), at);
     let blocks = String::of(view).unwrap_or_default().chunks(after.max(1)).skip(index).step_by(along);

@@ -1,4 +1,8 @@
 //! Stacks the values of all iterations into a scan output of Loop or Scan.
+//!
+//! Each iteration appends its tensor to one buffer. The number of iterations may be unknown in advance, so
+//! every push is checked against the size limit and charged to the run's memory budget. At the end, the
+//! buffer is reordered if the operator wants the iterations reversed or along another axis.
 
 use super::super::{
     super::{
@@ -34,11 +38,13 @@ impl Stack {
                 tensor.shape
             ));
         }
+
         self.count += 1;
         limited(&[self.count, tensor.data.len()], self.limits.elements)?;
         let bytes = tensor.view().bytes();
         budget::hold(bytes)?;
         self.bytes += bytes;
+
         each_data!(&mut self.data, held => match tensor.view().like(held) {
             Some(more) => held.extend_from_slice(more),
             None => return Err(format!("a scan output changed its type to {}", tensor.dtype())),
@@ -54,10 +60,13 @@ impl Stack {
         shape.insert(at, self.count);
         rank(&shape, &self.limits)?;
         let all = limited(&shape, self.limits.elements)?;
+
+        // Reordering copies the data.
         if reversed || at > 0 {
             budget::check_memory(self.bytes)?;
             budget::work(all)?;
         }
+
         let count = self.count;
         let size = each.iter().product();
         let mut data = self.data;

@@ -32,6 +32,8 @@ pub(super) struct Rgb {
     pub(super) bytes: Vec<u8>,
 }
 
+/// Decodes a file, whose format is recognised by its first bytes. Common unsupported formats are named in the
+/// error.
 pub(super) fn decode(file: &[u8]) -> Result<Rgb, Reason> {
     let found = match file {
         [0xff, 0xd8, 0xff, ..] => return jpeg(file),
@@ -53,16 +55,19 @@ fn jpeg(file: &[u8]) -> Result<Rgb, Reason> {
         .set_max_height(MAX_SIDE)
         .jpeg_set_out_colorspace(ColorSpace::RGB);
     let mut decoder = JpegDecoder::new_with_options(ZCursor::new(file), options);
+
     // Some cameras write stray bytes between the headers. But a lenient scan would fill in the missing part
     // of a truncated file.
     decoder.decode_headers().map_err(damaged)?;
     decoder.set_options(options.set_strict_mode(true));
+
     let (width, height) = decoder.dimensions().unwrap_or_default();
     let coefficients = if decoder.buffers_all_coefficients() == Some(false) { 0 } else { COEFFICIENT_BYTES };
     // A scan of a few bytes can visit every block. Compressed data never contains the marker of a scan.
     let scans = file.windows(2).filter(|pair| *pair == [0xff, 0xda]).count();
     let padded = (width + MCU_SIDE) * (height + MCU_SIDE);
     admit([height, width], padded * coefficients, padded.saturating_mul(PIXEL_WORK + scans * SCAN_WORK))?;
+
     let bytes = decoder.decode().map_err(damaged)?;
     if bytes.len() != 3 * height * width {
         return Err("the JPEG's colour space is not supported".to_owned());
@@ -77,6 +82,7 @@ fn png(file: &[u8]) -> Result<Rgb, Reason> {
     decoder.set_ignore_text_chunk(true);
     decoder.set_ignore_iccp_chunk(true);
     decoder.set_transformations(Transformations::EXPAND);
+
     let header = decoder.read_header_info().map_err(damaged)?;
     let height = header.height as usize;
     let width = header.width as usize;
@@ -85,12 +91,14 @@ fn png(file: &[u8]) -> Result<Rgb, Reason> {
     let pixels = height * width;
     let sample_bytes = 1 + usize::from(is_wide);
     admit([height, width], pixels.saturating_mul(4 * sample_bytes), pixels.saturating_mul(PIXEL_WORK))?;
+
     let mut reader = decoder.read_info().map_err(damaged)?;
     let mut samples = vec![0; reader.output_buffer_size().unwrap_or_default()];
     let frame = reader.next_frame(&mut samples).map_err(damaged)?;
     if frame.buffer_size() != samples.len() {
         return Err("the PNG is damaged: its first frame does not cover it".to_owned());
     }
+
     let channels = frame.color_type.samples();
     // Samples are big-endian. Pillow keeps the high byte, except in 16-bit grey, which it clips.
     let to_rgb = |pixel: &[u8]| match channels {
@@ -100,7 +108,7 @@ fn png(file: &[u8]) -> Result<Rgb, Reason> {
     };
     let bytes = match (channels, sample_bytes) {
         (3, 1) => samples,
-        _ => Vec::from_iter(samples.chunks_exact(channels * sample_bytes).map(to_rgb)).into_flattened(),
+        _ => samples.chunks_exact(channels * sample_bytes).map(to_rgb).collect::<Vec<_>>().into_flattened(),
     };
     Ok(Rgb { height, width, bytes })
 }
@@ -116,6 +124,7 @@ fn admit([height, width]: [usize; 2], working_bytes: usize, work: usize) -> Resu
             size()
         ));
     }
+
     budget::hold(3 * height * width)
         .and_then(|()| budget::check_memory(working_bytes))
         .and_then(|()| budget::work(work))

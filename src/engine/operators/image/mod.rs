@@ -1,5 +1,8 @@
 //! `DecodeImage`: the JPEG or PNG file of one row as normalised planes `f32 [1, 3, height, width]`, as Pillow
 //! and torchvision compute them.
+//!
+//! This internal operator lets a model take image files as its input. It decodes the file, resizes it, crops
+//! its centre, and scales each channel by a mean and a standard deviation.
 
 mod decode;
 mod resample;
@@ -30,12 +33,13 @@ pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
-/// A PNG file that is larger than the tensor, as photos are.
+/// An input for trial runs: a PNG file that is larger than the tensor, as photos are.
 pub(super) fn example(spec: &Spec<'_>) -> Option<Data> {
     let (_, [height, _]) = options(spec).ok()?;
     let height = EXAMPLE_HEIGHT.min(2 * height);
     let width = height * 4 / 3;
-    let pixels = Vec::from_iter((0..height * width * 3).map(|at| (at % 251) as u8));
+    let pixels: Vec<u8> = (0..height * width * 3).map(|index| (index % 251) as u8).collect();
+
     let mut file = Vec::new();
     let mut encoder = png::Encoder::new(&mut file, width as u32, height as u32);
     encoder.set_color(png::ColorType::Rgb);
@@ -52,6 +56,7 @@ fn options(spec: &Spec<'_>) -> Result<(Image, [usize; 2]), Refusal> {
         let values = spec.floats(name)?.and_then(|values| <[f32; 3]>::try_from(values).ok());
         values.ok_or_else(|| Refusal::invalid(format!("expected three floats in `{name}`")))
     };
+
     let image = Image {
         resize: match spec.ints("size")? {
             Some([shorter]) => Resize::ShorterSide(side(shorter)),
@@ -77,10 +82,12 @@ fn options(spec: &Spec<'_>) -> Result<(Image, [usize; 2]), Refusal> {
     Ok((image, image.output_size().map_err(Refusal::invalid)?))
 }
 
+/// Decodes, resizes and crops a file to `size`, and normalises it into one plane per colour.
 fn planes(file: &[u8], image: &Image, size: [usize; 2]) -> Result<Tensor, Reason> {
     let decoded = decode::decode(file)?;
     let axes = axes(image, [decoded.height, decoded.width], size);
     let pixels = resample::resize(&decoded, &axes, image.interpolation)?;
+
     budget::ask(3 * pixels.len())?;
     let plane = |channel: usize| {
         let mean = image.mean[channel];
@@ -96,6 +103,7 @@ fn axes(image: &Image, source: [usize; 2], crop: [usize; 2]) -> [Axis; 2] {
         Resize::ShorterSide(shorter) => source.map(|side| shorter * side / source[0].min(source[1])),
         Resize::Exact(size) => size,
     };
+
     [0, 1].map(|at| {
         let margin = resized[at] - crop[at];
         let first = match image.crop_rounding {

@@ -22,7 +22,7 @@ pub(super) struct Axis {
     pub(super) kept: Range<usize>,
 }
 
-/// The source pixels of one resized pixel.
+/// The source pixels of one resized pixel along one axis, and their fixed-point weights.
 struct Taps {
     source: Range<usize>,
     weights: Vec<i32>,
@@ -39,6 +39,7 @@ pub(super) fn resize(
     let source = Plane { pixels: image.bytes.as_chunks().0, width: image.width };
     let lines = covered(&rows);
     let span = covered(&columns);
+
     // The order of the passes changes the rounding. This is the rule of Pillow 13.
     let [shorter_by, narrower_by] =
         [vertical, horizontal].map(|axis| axis.source as i64 - axis.resized as i64);
@@ -105,11 +106,14 @@ fn reserve(times: usize, taps: &[Taps]) -> Result<Vec<[u8; 3]>, Reason> {
 }
 
 impl Axis {
+    /// Computes the taps of each kept pixel. The weights are normalised to sum to one before they are
+    /// rounded.
     fn taps(&self, filter: Interpolation) -> Vec<Taps> {
         let scale = self.source as f64 / self.resized as f64;
         // To antialias, the filter widens by the factor that the image shrinks by.
         let stretch = scale.max(1.0);
         let radius = radius(filter) * stretch;
+
         let of_pixel = |at: usize| {
             let centre = (at as f64 + 0.5) * scale;
             let source = (centre - radius + 0.5) as usize..self.source.min((centre + radius + 0.5) as usize);
@@ -142,8 +146,8 @@ fn radius(filter: Interpolation) -> f64 {
     }
 }
 
-/// The cubic is that of Keys, "Cubic convolution interpolation for digital image processing" (1981), with a =
-/// -0.5.
+/// The filter's weight at a distance from its centre. The cubic is that of Keys, "Cubic convolution
+/// interpolation for digital image processing" (1981), with `a = -0.5`.
 fn weight(filter: Interpolation, distance: f64) -> f64 {
     match (filter, distance.abs()) {
         (Interpolation::Bilinear, x @ ..1.0) => 1.0 - x,

@@ -1,5 +1,9 @@
 //! Parses the attributes of TreeEnsemble (opset 5), which has separate arrays for splits and leaves, and
 //! splits on set membership.
+//!
+//! The attributes are parallel arrays: `nodes_*` with an entry per split, and `leaf_*` with an entry per
+//! leaf. Each tree is rebuilt from its root into the engine's [`Ensemble`]. A test for membership in a set is
+//! expanded into a binary search of ordinary comparisons.
 
 use super::{
     super::super::{
@@ -17,6 +21,7 @@ struct Arrays<'g> {
     thresholds: Vec<f64>,
     on_true: Branches<'g>,
     on_false: Branches<'g>,
+    /// For each split, whether a missing value (NaN) takes the true branch. Empty if none does.
     missing: &'g [i64],
     /// The sorted members of each `BRANCH_MEMBER` split, in node order. Members take the true branch.
     sets: Vec<Vec<f64>>,
@@ -79,6 +84,7 @@ impl<'g> Arrays<'g> {
             Some(Data::U8(modes)) => modes.as_slice(),
             _ => return Err(Refusal::invalid("expected `nodes_modes` to be a tensor of type u8")),
         };
+
         let count = modes.len();
         let thresholds = numbers(spec, "nodes_splits", dtype)?;
         fits("nodes_splits", thresholds.len(), count)?;
@@ -90,6 +96,7 @@ impl<'g> Arrays<'g> {
             Some(_) => list(spec, "nodes_missing_value_tracks_true", count)?,
         };
         let weights = numbers(spec, "leaf_weights", dtype)?;
+
         Ok(Arrays {
             modes,
             features: list(spec, "nodes_featureids", count)?,
@@ -112,6 +119,7 @@ fn sets(members: &[f64], modes: &[u8]) -> Result<Vec<Vec<f64>>, Refusal> {
         sets.pop();
     }
     fits("membership_values", sets.len(), modes.iter().filter(|mode| **mode == MEMBER).count())?;
+
     for set in &mut sets {
         set.sort_unstable_by(f64::total_cmp);
         set.dedup();
@@ -130,6 +138,7 @@ pub(super) fn ensemble(spec: &Spec<'_>) -> Result<Ensemble, Refusal> {
     let mut builder = TreeBuilder::new(&arrays);
     let roots = spec.ints("tree_roots")?.unwrap_or_default();
     let trees = roots.iter().map(|&root| builder.tree(root)).collect::<Result<_, _>>()?;
+
     let targets = usize::try_from(spec.int("n_targets", 1)?).unwrap_or(0);
     let aggregate = match spec.int("aggregate_function", 1)? {
         0 => Aggregate::Average,
@@ -150,6 +159,7 @@ struct TreeBuilder<'a> {
     sets: Vec<usize>,
     /// The tree of each visited split, and its node index in that tree.
     positions: Vec<Option<(usize, u32)>>,
+    /// The number of finished trees, which is also the index of the current one.
     trees: usize,
 }
 
@@ -164,15 +174,19 @@ impl<'a> TreeBuilder<'a> {
         TreeBuilder { arrays, sets, positions: vec![None; arrays.modes.len()], trees: 0 }
     }
 
+    /// Builds the tree whose root is the split `root`.
     fn tree(&mut self, root: i64) -> Result<Tree, Refusal> {
         let mut tree = Tree::default();
+        // The splits whose nodes are still placeholders, with their node indices in `tree`.
         let mut open = Vec::new();
         tree.root = self.split(root, &mut tree, &mut open)?;
+
         while let Some((split, position)) = open.pop() {
             let on_true = self.branch(split, &self.arrays.on_true, &mut tree, &mut open)?;
             let on_false = self.branch(split, &self.arrays.on_false, &mut tree, &mut open)?;
             let feature = small(self.arrays.features[split], "feature")?;
             let missing_true = self.arrays.missing.get(split).is_some_and(|&missing| missing != 0);
+
             let test = Test { feature, on_true, on_false, missing_true };
             match (mode(self.arrays.modes[split]), self.arrays.modes[split]) {
                 (Some(mode), _) => {
@@ -184,6 +198,7 @@ impl<'a> TreeBuilder<'a> {
                 (None, other) => return Err(Refusal::unsupported(format!("`nodes_modes` value {other}"))),
             }
         }
+
         self.trees += 1;
         Ok(tree)
     }
@@ -203,6 +218,7 @@ impl<'a> TreeBuilder<'a> {
         }
     }
 
+    /// Returns the node index in `tree` of a split's child on one side. A leaf is added at once.
     fn branch(
         &mut self,
         split: usize,
@@ -213,6 +229,7 @@ impl<'a> TreeBuilder<'a> {
         if side.leaves[split] == 0 {
             return self.split(side.positions[split], tree, open);
         }
+
         let leaf = index(side.positions[split], self.arrays.weights.len(), "leaf")?;
         let target = small(self.arrays.targets[leaf], "target")?;
         let first = small(tree.weights.len() as i64, "leaf")?;

@@ -1,4 +1,8 @@
 //! The class labels of the classifier operators.
+//!
+//! A classifier picks a class by its index, and outputs that class's label, an integer or a string. The
+//! `lower` methods emit the same steps into a columnar program, the compiled form of a model that treats each
+//! row separately.
 
 use super::{
     super::super::{DType, Data, Labels, Tensor},
@@ -26,7 +30,8 @@ impl Labels {
 
     /// The columnar form of [`Labels::of`].
     pub(super) fn lower(&self, builder: &mut Builder, class: &[Term]) -> Option<Vec<Term>> {
-        let all = builder.literals(&self.of(&Vec::from_iter(0..self.len())).data)?;
+        let classes: Vec<usize> = (0..self.len()).collect();
+        let all = builder.literals(&self.of(&classes).data)?;
         builder.take(&all, 1, class)
     }
 

@@ -25,11 +25,13 @@ pub(in crate::operators) fn extractor(spec: &Spec<'_>) -> Result<Kernel, Refusal
         let mut shape = view.shape().to_vec();
         let last = axis(-1, shape.len())?;
         let size = shape[last];
+
         let position = |&index: &i64| {
             let position = usize::try_from(index).ok().filter(|&position| position < size);
             position.ok_or_else(|| format!("index {index} is out of range for an axis of size {size}"))
         };
         let positions = indices.iter().map(position).collect::<Result<Vec<_>, _>>()?;
+
         let around = (shape[..last].iter().product(), size, 1);
         shape[last] = positions.len();
         elements(&shape, limit)?;
@@ -60,12 +62,14 @@ pub(in crate::operators) fn vectorizer(spec: &Spec<'_>) -> Result<Kernel, Refusa
     let Some(widths) = widths.ok().filter(|widths| widths.len() == spec.inputs()) else {
         return Err(Refusal::invalid("expected `inputdimensions` to hold one non-negative width per input"));
     };
+
     let total = widths.iter().fold(0, |sum: usize, width| sum.saturating_add(*width));
     let limit = spec.limits().elements;
     Ok(Kernel::host(move |args| {
         let (rows, _) = matrix(args.view(0)?.shape())?;
         elements(&[rows, total], limit)?;
         let mut out = vec![0.0; rows * total];
+
         let mut start = 0;
         for (index, &width) in widths.iter().enumerate() {
             let view = args.view(index)?;
@@ -73,6 +77,7 @@ pub(in crate::operators) fn vectorizer(spec: &Spec<'_>) -> Result<Kernel, Refusa
             if other != rows {
                 return Err(format!("expected input {index} to have {rows} rows like input 0, got {other}"));
             }
+
             let taken = width.min(columns);
             let values = cast::to_f32(view)?;
             for (row, values) in out.chunks_exact_mut(total.max(1)).zip(values.chunks_exact(columns.max(1))) {
@@ -84,6 +89,8 @@ pub(in crate::operators) fn vectorizer(spec: &Spec<'_>) -> Result<Kernel, Refusa
     }))
 }
 
+/// Emits FeatureVectorizer into a columnar program, the compiled form of a model that treats each row
+/// separately. Returns `None` if an input would have to be truncated or padded.
 pub(in crate::operators) fn lower_vectorizer(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let mut joined = Vec::new();
     for (index, &width) in call.spec.ints("inputdimensions").ok()??.iter().enumerate() {

@@ -9,6 +9,7 @@ pub(super) type Numbers = SmallVec<[f64; 16]>;
 
 /// Pairwise probabilities are clamped to this distance from 0 and 1.
 const LEAST: f64 = 1e-7;
+
 /// The maximum number of iterations.
 pub(super) fn rounds(classes: usize) -> usize {
     classes.max(100)
@@ -32,6 +33,9 @@ impl Platt {
 /// `i < j`.
 pub(super) fn couple(classes: usize, first: impl Fn(usize, usize) -> f64) -> Numbers {
     let against = |i: usize, j: usize| if i < j { first(i, j) } else { 1.0 - first(j, i) };
+
+    // The probabilities `p` minimise `p^T Q p`, given that they sum to one. `matrix` is `Q`, `products` is
+    // `Q p`, and `whole` is `p^T Q p`.
     let mut numbers: Numbers = smallvec![0.0; classes * (classes + 1)];
     let (products, matrix) = numbers.split_at_mut(classes);
     for (i, row) in matrix.chunks_mut(classes).enumerate() {
@@ -40,10 +44,12 @@ pub(super) fn couple(classes: usize, first: impl Fn(usize, usize) -> f64) -> Num
             row[j] = -against(j, i) * against(i, j);
         }
     }
+
     let mut estimate: Numbers = smallvec![1.0 / classes as f64; classes];
     let p = &mut estimate[..];
     let tolerance = 0.005 / classes as f64;
     for _ in 0..rounds(classes) {
+        // At the minimum, every entry of `Q p` equals `p^T Q p`.
         for (i, product) in products.iter_mut().enumerate() {
             *product = matrix[i * classes..].iter().zip(&*p).map(|(q, p)| q * p).sum();
         }
@@ -51,6 +57,8 @@ pub(super) fn couple(classes: usize, first: impl Fn(usize, usize) -> f64) -> Num
         if products.iter().all(|product| (product - whole).abs() < tolerance) {
             break;
         }
+
+        // Improve one probability at a time, and normalise all of them again.
         for i in 0..classes {
             let row = &matrix[i * classes..][..classes];
             let step = (whole - products[i]) / row[i];

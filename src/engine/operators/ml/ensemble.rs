@@ -1,4 +1,9 @@
 //! Parses the attributes of TreeEnsembleRegressor and TreeEnsembleClassifier.
+//!
+//! The file stores the nodes of all trees in parallel arrays, `nodes_*`, and identifies a node by a tree id
+//! and a node id. The weights of the leaves are in further arrays, `target_*` or `class_*`, which refer to
+//! those ids. This module groups both by tree, and replaces the ids by indices, to build the engine's
+//! [`Ensemble`].
 
 use std::collections::HashMap;
 
@@ -49,6 +54,7 @@ fn uneven(name: &str, given: usize, count: usize) -> Refusal {
     Refusal::invalid(format!("expected `{name}` to have {count} entries, got {given}"))
 }
 
+/// Parses an entry of `nodes_modes`. Returns `None` for a leaf.
 fn mode(name: &str) -> Result<Option<Mode>, Refusal> {
     Ok(Some(match name {
         "LEAF" => return Ok(None),
@@ -62,13 +68,16 @@ fn mode(name: &str) -> Result<Option<Mode>, Refusal> {
     }))
 }
 
+/// Narrows an index to `u32`. `what` names it in the error.
 pub(super) fn small(value: i64, what: &str) -> Result<u32, Refusal> {
     u32::try_from(value).map_err(|_| Refusal::invalid(format!("{what} index {value} is out of range")))
 }
 
 /// Maps the node ids of the file to a tree and a node index in it.
 struct Positions {
+    /// For each tree, the indices of its nodes in the attribute arrays.
     trees: Vec<Vec<usize>>,
+    /// Maps a tree id and a node id to the tree's index and the node's index in that tree.
     of: HashMap<(i64, i64), (usize, u32)>,
 }
 
@@ -110,13 +119,17 @@ fn weights(
     let targets = list("ids")?;
     let nodes = list("nodeids")?;
     let trees = list("treeids")?;
+
     let mut weights = vec![Vec::new(); positions.trees.len()];
     for (((&target, &node), &tree), &value) in targets.iter().zip(nodes).zip(trees).zip(&values) {
         let (tree, position) = positions.node(tree, node)?;
         weights[tree].push((position, Weight { target: small(target, "target")?, value }));
     }
+
     // The sort is stable, so each leaf's weights keep their order.
-    weights.iter_mut().for_each(|weights| cold_sort_by_key(weights, |(position, _)| *position));
+    for weights in &mut weights {
+        cold_sort_by_key(weights, |(position, _)| *position);
+    }
     Ok(weights)
 }
 
@@ -138,15 +151,18 @@ pub(super) fn stated(spec: &Spec<'_>, of: &str) -> Result<Stated, Refusal> {
             return Err(uneven(name, given, count));
         }
     }
+
     let positions = Positions::new(tree_ids, node_ids)?;
     let weights = weights(spec, of, &positions, &mut wide)?;
     let all_positive = weights.iter().flatten().all(|(_, weight)| weight.value >= 0.0);
+
     let mut trees = Vec::with_capacity(positions.trees.len());
     for (indices, held) in positions.trees.iter().zip(weights) {
         let mut tree = Tree::default();
         for (position, &index) in indices.iter().enumerate() {
             tree.nodes.push(match mode(&modes[index])? {
                 None => {
+                    // The weights are sorted by node, so those of this leaf are one range.
                     let first = held.partition_point(|(other, _)| (*other as usize) < position);
                     let end = held.partition_point(|(other, _)| (*other as usize) <= position);
                     Node::Leaf { first: first as u32, count: (end - first) as u32 }
@@ -164,6 +180,7 @@ pub(super) fn stated(spec: &Spec<'_>, of: &str) -> Result<Stated, Refusal> {
         tree.weights = held.into_iter().map(|(_, weight)| weight).collect();
         trees.push(tree);
     }
+
     let base = numbers(spec, "base_values", &mut wide)?;
     let ensemble = Ensemble { trees, targets: 1, aggregate: aggregate(spec)?, base };
     Ok(Stated { ensemble, all_positive, wide })

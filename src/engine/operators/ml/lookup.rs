@@ -1,4 +1,7 @@
-//! LabelEncoder and CategoryMapper: map each element through a lookup table.
+//! LabelEncoder and CategoryMapper: map each element through a table of keys and values.
+//!
+//! The table comes from the node's attributes, whose names differ between operators and opsets. The kernel
+//! finds each element's key in a hash map, and outputs the value at the same index, or a default.
 
 use std::hash::Hash;
 
@@ -18,10 +21,11 @@ use crate::columnar::{Builder, Call, Lowered};
 struct Table {
     keys: Data,
     values: Data,
-    /// One element.
+    /// The single value for elements that match no key.
     default: Tensor,
 }
 
+/// Reads the keys or the values (`what`) from whichever of the attributes `{what}_*` is present.
 fn listed(spec: &Spec<'_>, what: &str) -> Result<Option<Data>, Refusal> {
     let name = |kind: &str| format!("{what}_{kind}");
     if let Some(tensor) = spec.tensor(&name("tensor"))? {
@@ -48,6 +52,7 @@ fn both_ways(spec: &Spec<'_>) -> Result<(Data, Data), Refusal> {
             ));
         }
     };
+
     let texts = Data::Str(texts.to_vec());
     let numbers = Data::I64(numbers);
     Ok(if spec.dtype(0)? == DType::Str { (texts, numbers) } else { (numbers, texts) })
@@ -58,6 +63,7 @@ fn table(spec: &Spec<'_>) -> Result<Table, Refusal> {
         (Some(keys), Some(values)) => (keys, values),
         _ => both_ways(spec)?,
     };
+
     if keys.len() != values.len() {
         return Err(Refusal::invalid(format!(
             "expected as many values as keys, got {} keys and {} values",
@@ -72,6 +78,7 @@ fn table(spec: &Spec<'_>) -> Result<Table, Refusal> {
             spec.dtype(0)?
         )));
     }
+
     Ok(Table { keys, default: default(spec, values.dtype())?, values })
 }
 
@@ -79,10 +86,14 @@ fn table(spec: &Spec<'_>) -> Result<Table, Refusal> {
 fn default(spec: &Spec<'_>, dtype: DType) -> Result<Tensor, Refusal> {
     if let Some(tensor) = spec.tensor("default_tensor")? {
         let fits = tensor.data.len() == 1 && tensor.dtype() == dtype;
-        let given =
-            || Refusal::invalid(format!("expected `default_tensor` to hold one element of type {dtype}"));
-        return if fits { Ok((**tensor).clone()) } else { Err(given()) };
+        if !fits {
+            return Err(Refusal::invalid(format!(
+                "expected `default_tensor` to hold one element of type {dtype}"
+            )));
+        }
+        return Ok((**tensor).clone());
     }
+
     let data = match dtype {
         DType::F32 => Data::F32(vec![spec.float("default_float", -0.0)?]),
         DType::F64 => Data::F64(vec![-0.0]),
@@ -153,6 +164,7 @@ fn chosen<T: Element>(values: &[T], found: &[Option<usize>], default: TensorView
 pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let Table { keys, values, default } = table(spec)?;
     let find = finder(keys)?;
+
     Ok(Kernel::host(move |args| {
         let view = args.view(0)?;
         let found =
@@ -163,6 +175,7 @@ pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
+/// Emits the operator into a columnar program, the compiled form of a model that treats each row separately.
 pub(in crate::operators) fn lower(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let Table { keys, values, default } = table(call.spec).ok()?;
     let terms = call.terms(builder, 0)?;

@@ -1,4 +1,11 @@
 //! SVMRegressor and SVMClassifier: support vector machines, computed in `f64` like libsvm.
+//!
+//! A score is a weighted sum of a row's *similarities* to the support vectors (the values of the SVM's kernel
+//! function), plus an intercept. The classifier computes one score for each pair of classes, and picks the
+//! class that wins the most pairs.
+//!
+//! The `lower_*` functions emit the same computation into a columnar program, the compiled form of a model
+//! that treats each row separately. They return `None` if the node has no such form.
 
 use std::ops::Range;
 
@@ -47,9 +54,11 @@ fn rows(
             "expected `X` to have {features} features like the support vectors, got {columns}"
         ));
     }
+
     let similarities = rows.saturating_mul(similarity.count());
     budget::products(similarities, columns)?;
     budget::computed(similarities)?;
+
     let mut similarities = Vec::new();
     for row in cast::to_f64(view)?.chunks_exact(columns) {
         similarity.of(row, &mut similarities);
@@ -67,8 +76,10 @@ fn regression(spec: &Spec<'_>) -> Result<(Similarity, Vec<f64>, f32), Refusal> {
     if Post::new(spec)? != Post::None {
         return Err(Refusal::unsupported("`post_transform` on a single score"));
     }
+
     let coefficients = spec.floats("coefficients")?.unwrap_or_default();
     let (similarity, coefficients) = match usize::try_from(spec.int("n_supports", 0)?) {
+        // Without support vectors, the coefficients are the weights of a linear model.
         Ok(0) if !coefficients.is_empty() => (Similarity::linear(coefficients), vec![1.0]),
         Ok(count) if count == coefficients.len() => (Similarity::new(spec, count)?, wide(coefficients)),
         _ => {
@@ -77,6 +88,7 @@ fn regression(spec: &Spec<'_>) -> Result<(Similarity, Vec<f64>, f32), Refusal> {
             ));
         }
     };
+
     let Some(&[intercept]) = spec.floats("rho")? else {
         return Err(Refusal::invalid("expected `rho` to have exactly one entry"));
     };
@@ -124,6 +136,7 @@ impl Pairs {
         if count == 0 {
             return Err(Refusal::unsupported("a classifier without support vectors"));
         }
+
         let similarity = Similarity::new(spec, count)?;
         let coefficients = spec.floats("coefficients")?.unwrap_or_default();
         let intercepts = wide(spec.floats("rho")?.unwrap_or_default());
@@ -137,6 +150,7 @@ impl Pairs {
                  `coefficients` and `rho`, got {classes} classes"
             )));
         }
+
         Ok(Pairs {
             similarity,
             vectors,
@@ -186,6 +200,7 @@ fn winner(classes: usize, scores: &[f64]) -> usize {
 enum ScoreOutput {
     /// The score of each pair. With two classes, the negated score and the score.
     Scores,
+    /// The probability of each class, derived from the scores by one sigmoid per pair.
     Probabilities(Vec<Platt>),
 }
 
@@ -196,6 +211,7 @@ impl ScoreOutput {
         if a.is_empty() && b.is_empty() {
             return Ok(ScoreOutput::Scores);
         }
+
         if [a.len(), b.len()] != [pair_count(classes); 2] {
             return Err(Refusal::invalid(format!(
                 "expected `prob_a` and `prob_b` to have one entry per pair of the {classes} classes"
@@ -205,6 +221,7 @@ impl ScoreOutput {
         Ok(ScoreOutput::Probabilities(a.iter().zip(b).map(platt).collect()))
     }
 
+    /// Computes one row of `Z` from the scores of the pairs.
     fn of(&self, classes: usize, scores: &[f64]) -> Numbers {
         match (self, scores) {
             (ScoreOutput::Scores, [score]) => smallvec![-score, *score],
@@ -227,22 +244,26 @@ pub(in crate::operators) fn classifier(spec: &Spec<'_>) -> Result<Kernel, Refusa
     if classes == 2 && post != Post::None && matches!(output, ScoreOutput::Scores) {
         return Err(Refusal::unsupported("`post_transform` on a single score"));
     }
+
     let limit = spec.limits().elements;
     Ok(Kernel::host_many(move |args| {
         let mut scores = Vec::new();
         let mut all = Vec::new();
         let mut chosen = Vec::new();
+
         let width =
             if matches!(output, ScoreOutput::Scores) && classes > 2 { pair_count(classes) } else { classes };
         let count = elements(&[matrix(args.view(0)?.shape())?.0, width], limit)?;
         if let ScoreOutput::Probabilities(_) = output {
             budget::products(count, classes.saturating_mul(coupling::rounds(classes)))?;
         }
+
         let rows = rows(&machines.similarity, args.view(0)?, |similarities| {
             machines.scores(similarities, &mut scores);
             chosen.push(winner(classes, &scores));
             all.extend(output.of(classes, &scores).into_iter().map(|score| score as f32));
         })?;
+
         post.apply(&mut all, width);
         Ok(smallvec![labels.of(&chosen), Tensor::f32([rows, width], all)])
     }))
@@ -268,6 +289,7 @@ pub(in crate::operators) fn lower_classifier(builder: &mut Builder, call: &Call<
     let mut math = builder.math(Precision::Double);
     let scores = lower_pairs(&mut math, &Pairs::new(call.spec, classes).ok()?, &row)?;
     let votes = lower_votes(&mut math, classes, &scores)?;
+
     let scores = match ScoreOutput::new(call.spec, classes).ok()? {
         ScoreOutput::Scores if classes == 2 => [math.function("Neg", &scores)?, scores].concat(),
         ScoreOutput::Scores => scores,

@@ -1,4 +1,8 @@
-//! The operators of `ai.onnx.ml`, which the converters for scikit-learn, XGBoost and LightGBM emit.
+//! The operators of `ai.onnx.ml`, which the converters for scikit-learn, XGBoost and LightGBM emit: tree
+//! ensembles, linear models, support vector machines and feature preprocessing.
+//!
+//! Most take a matrix with one row per sample and one column per feature, and hold their trained parameters
+//! in attributes. This file has the helpers that they share.
 
 mod arrays;
 mod classes;

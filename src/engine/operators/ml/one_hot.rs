@@ -35,6 +35,7 @@ impl Categories {
         }
     }
 
+    /// Returns the column of each element, or `None` for an unknown category.
     fn columns(&self, view: TensorView<'_>) -> Result<Vec<Option<usize>>, Reason> {
         Ok(match (self, view) {
             (Categories::Strings(columns), TensorView::Str { data, .. }) => {
@@ -70,15 +71,17 @@ pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal
 
 pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let (categories, count) = Categories::new(spec)?;
+    // With `zeros`, an unknown category gives a row of zeros. Without it, the run fails.
     let zeros = spec.flag("zeros", true)?;
     let limit = spec.limits().elements;
+
     Ok(Kernel::host(move |args| {
         let view = args.view(0)?;
         let shape = [view.shape(), &[count]].concat();
         let mut out = vec![0.0; elements(&shape, limit)?];
-        for (at, (column, row)) in
-            categories.columns(view)?.into_iter().zip(out.chunks_exact_mut(count)).enumerate()
-        {
+
+        let columns = categories.columns(view)?;
+        for (at, (column, row)) in columns.into_iter().zip(out.chunks_exact_mut(count)).enumerate() {
             match column {
                 Some(column) => row[column] = 1.0,
                 None if zeros => {}
@@ -89,12 +92,14 @@ pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
+/// Emits the operator into a columnar program, the compiled form of a model that treats each row separately.
 pub(in crate::operators) fn lower(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let terms = call.terms(builder, 0)?;
     let (keys, terms) = match call.spec.dtype(0).ok()? {
         DType::Str => (Data::Str(call.spec.texts("cats_strings").ok()??.to_vec()), terms),
         _ => (Data::I64(call.spec.ints("cats_int64s").ok()??.to_vec()), builder.cast(&terms, DType::I64)?),
     };
+
     let mut indices = builder.find(&keys, &terms)?;
     if !call.spec.flag("zeros", true).ok()? {
         indices = builder.truncate(&indices, 0..keys.len() as i64)?;

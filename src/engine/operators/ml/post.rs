@@ -1,4 +1,5 @@
-//! The `post_transform` that classifiers and regressors apply to their scores.
+//! The `post_transform` that the classifiers and regressors of `ai.onnx.ml` apply to their raw scores,
+//! usually to turn them into probabilities.
 
 use super::{Refusal, Spec, probabilities, softmax_f32};
 use crate::{
@@ -31,7 +32,8 @@ impl Post {
         }
     }
 
-    /// The columnar form of [`Post::apply`], for one row.
+    /// Emits [`Post::apply`] for one row into a columnar program, the compiled form of a model that treats
+    /// each row separately. Returns `None` if the transform has no such form.
     pub(super) fn lower(self, builder: &mut Builder, scores: &[Term]) -> Option<Vec<Term>> {
         match self {
             Post::None => builder.convert(scores, Precision::Single),
@@ -64,6 +66,7 @@ fn softmax_zero(scores: &mut [f32]) {
             *score *= (-most).exp();
         }
     }
+
     scores.iter_mut().for_each(|score| *score /= sum);
 }
 

@@ -1,5 +1,11 @@
 //! LinearRegressor and LinearClassifier. They accumulate in `f64`, because a score near zero decides between
 //! classes.
+//!
+//! Both compute one dot product for each row and *target* (an output column, or a class), vectorised over the
+//! features. The classifier picks the class with the highest score.
+//!
+//! The `lower_*` functions emit the same computation into a columnar program, the compiled form of a model
+//! that treats each row separately. They return `None` if the node has no such form.
 
 use pulp::{Arch, Simd, WithSimd, bytemuck};
 use smallvec::smallvec;
@@ -51,6 +57,7 @@ impl Linear {
             );
             return Err(Refusal::invalid(reason));
         }
+
         let intercepts = match spec.floats("intercepts")? {
             Some(intercepts) if intercepts.len() == targets => wide(intercepts),
             Some([]) | None => vec![0.0; targets],
@@ -61,11 +68,13 @@ impl Linear {
                 )));
             }
         };
+
         let features = coefficients.len() / targets;
         let limit = spec.limits().elements;
         Ok(Linear { arch: Arch::new(), features, coefficients: wide(coefficients), intercepts, limit })
     }
 
+    /// Returns the number of rows, and their scores in row-major order.
     fn scores(&self, view: TensorView<'_>) -> Result<(usize, Vec<f32>), Reason> {
         let (rows, columns) = matrix(view.shape())?;
         if columns != self.features {
@@ -74,6 +83,7 @@ impl Linear {
                 self.features
             ));
         }
+
         let count = elements(&[rows, self.intercepts.len()], self.limit)?;
         budget::products(count, columns)?;
         let scores = match view {
@@ -91,6 +101,7 @@ impl Linear {
     }
 }
 
+/// The arguments of one call, for SIMD dispatch.
 struct Multiply<'a, T> {
     linear: &'a Linear,
     data: &'a [T],
@@ -125,7 +136,7 @@ impl Linear {
     #[inline(always)]
     fn rows<S: Simd, T: Copy + Into<f64>, const ROWS: usize>(&self, simd: S, rows: &[T], scores: &mut [f32]) {
         let rows: [&[T]; ROWS] = std::array::from_fn(|row| &rows[row * self.features..][..self.features]);
-        let targets: _ = self.intercepts.len();
+        let targets = self.intercepts.len();
         for (target, weights) in self.coefficients.chunks_exact(self.features).enumerate() {
             let (vectors, last) = S::as_simd_f64s(weights);
             let mut sums = [simd.splat_f64s(0.0); ROWS];
@@ -135,6 +146,7 @@ impl Linear {
                     *sum = simd.mul_add_e_f64s(values, weights, *sum);
                 }
             }
+
             let last = match self.features.checked_sub(S::F64_LANES) {
                 Some(from) if !last.is_empty() => {
                     // Cover the tail with a vector that ends at the row's end, masking the lanes already
@@ -151,6 +163,8 @@ impl Linear {
                 }
                 _ => last,
             };
+
+            // Only a row that is shorter than one vector still has a tail, which is added as scalars.
             for (number, (sum, row)) in sums.into_iter().zip(rows).enumerate() {
                 let mut sum = simd.reduce_sum_f64s(sum);
                 for (&value, weight) in row[self.features - last.len()..].iter().zip(last) {
@@ -175,6 +189,7 @@ pub(in crate::operators) fn regressor(spec: &Spec<'_>) -> Result<Kernel, Refusal
     let targets = usize::try_from(spec.int("targets", 1)?).unwrap_or(0);
     let linear = Linear::new(spec, targets)?;
     let post = Post::new(spec)?;
+
     Ok(Kernel::host(move |args| {
         let (rows, mut scores) = linear.scores(args.view(0)?)?;
         if targets > 1 {
@@ -189,6 +204,7 @@ pub(in crate::operators) fn classifier(spec: &Spec<'_>) -> Result<Kernel, Refusa
     let targets = spec.floats("intercepts")?.map_or(labels.len(), <[f32]>::len);
     let linear = Linear::new(spec, targets)?;
     let post = Post::new(spec)?;
+
     if targets == 1 {
         return one_score(labels, linear, post);
     }
@@ -198,6 +214,7 @@ pub(in crate::operators) fn classifier(spec: &Spec<'_>) -> Result<Kernel, Refusa
             labels.len()
         )));
     }
+
     Ok(Kernel::host_many(move |args| {
         let (rows, mut scores) = linear.scores(args.view(0)?)?;
         let chosen: Vec<_> = scores.chunks_exact(targets).map(greatest).collect();
@@ -243,6 +260,7 @@ pub(in crate::operators) fn lower_classifier(builder: &mut Builder, call: &Call<
     if scores.len() > 1 {
         return call.gives([labels.lower_greatest(builder, &scores)?, post.lower(builder, &scores)?]);
     }
+
     let class = builder.math(Precision::Single).binary(Binary::Less, &[Term::Constant(0.0)], &scores)?;
     let second = if post == Post::Logistic { post.lower(builder, &scores)? } else { scores };
     let first = builder.math(Precision::Single).binary(Binary::Sub, &[Term::Constant(1.0)], &second)?;
@@ -258,10 +276,12 @@ mod tests {
         for (rows, features, targets) in [(1, 1, 1), (3, 4, 2), (4, 7, 1), (6, 19, 3), (9, 30, 1)] {
             let whole =
                 |count: usize| (0..count).map(|index| (index * 7 % 11) as f64 - 3.0).collect::<Vec<_>>();
-            let (coefficients, intercepts) = (whole(features * targets), whole(targets));
+            let coefficients = whole(features * targets);
+            let intercepts = whole(targets);
             let data: Vec<f32> = whole(rows * features).into_iter().map(|value| value as f32).collect();
             let score = |index: usize| {
-                let (row, target) = (index / targets * features, index % targets);
+                let row = index / targets * features;
+                let target = index % targets;
                 let weights = &coefficients[target * features..][..features];
                 let terms = data[row..].iter().zip(weights).map(|(&value, weight)| f64::from(value) * weight);
                 (terms.sum::<f64>() + intercepts[target]) as f32

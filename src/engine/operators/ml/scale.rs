@@ -1,4 +1,10 @@
-//! Scaler, Normalizer, Imputer and Binarizer: feature preprocessing.
+//! The feature preprocessing of `ai.onnx.ml`.
+//!
+//! Scaler shifts and scales each feature, Normalizer divides each row by its norm, Imputer replaces missing
+//! values, and Binarizer compares with a threshold.
+//!
+//! The `lower_*` functions emit the same computation into a columnar program, the compiled form of a model
+//! that treats each row separately. They return `None` if the node has no such form.
 
 use super::{
     super::super::{
@@ -53,10 +59,12 @@ pub(in crate::operators) fn scaler(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     if offset.is_empty() || scale.is_empty() {
         return Err(Refusal::invalid("expected `offset` and `scale` to be non-empty"));
     }
+
     Ok(Kernel::host(move |args| {
         let features = features(&args.shape(0)?)?;
         fits(offset.len(), features)?;
         fits(scale.len(), features)?;
+
         let mut tensor = floats(args.take(0)?)?;
         let Data::F32(data) = &mut tensor.data else { return Err("failed to convert `X` to f32".to_owned()) };
         for row in data.chunks_exact_mut(features.max(1)) {
@@ -91,6 +99,7 @@ pub(in crate::operators) fn normalizer(spec: &Spec<'_>) -> Result<Kernel, Refusa
         "L2" => Norm::L2,
         other => return Err(Refusal::invalid(format!("expected `norm` to be MAX, L1 or L2, got `{other}`"))),
     };
+
     Ok(Kernel::host(move |args| {
         let (_, columns) = matrix(&args.shape(0)?)?;
         let mut tensor = floats(args.take(0)?)?;
@@ -100,6 +109,7 @@ pub(in crate::operators) fn normalizer(spec: &Spec<'_>) -> Result<Kernel, Refusa
     }))
 }
 
+/// Divides a row by its norm. A row whose norm is zero is left as it is.
 fn normalize(row: &mut [f32], norm: Norm) {
     let size = match norm {
         Norm::Max => row.iter().copied().fold(f32::MIN, f32::max),
@@ -111,6 +121,7 @@ fn normalize(row: &mut [f32], norm: Norm) {
     }
 }
 
+/// Imputer: replaces each occurrence of `replaced_value_*` by the feature's entry of `imputed_value_*`.
 pub(in crate::operators) fn imputer(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     if spec.dtype(0)?.is_float() {
         let values = spec.floats("imputed_value_floats")?.unwrap_or_default().to_vec();
@@ -120,17 +131,18 @@ pub(in crate::operators) fn imputer(spec: &Spec<'_>) -> Result<Kernel, Refusal> 
             let features = features(&tensor.shape)?;
             match &mut tensor.data {
                 Data::F32(data) => {
-                    replace(data, features, &values, |value| is(value.into(), replaced.into()))
+                    replace(data, features, &values, |value| is_same(value.into(), replaced.into()))
                 }
                 Data::F64(data) => {
                     let values: Vec<f64> = values.iter().map(|&value| value.into()).collect();
-                    replace(data, features, &values, |value| is(value, replaced.into()))
+                    replace(data, features, &values, |value| is_same(value, replaced.into()))
                 }
                 other => Err(format!("expected `X` of type f32, f64, i32 or i64, got {}", other.dtype())),
             }?;
             Ok(tensor)
         }));
     }
+
     let values = spec.ints("imputed_value_int64s")?.unwrap_or_default().to_vec();
     let replaced = spec.int("replaced_value_int64", 0)?;
     Ok(Kernel::host(move |args| {
@@ -148,10 +160,12 @@ pub(in crate::operators) fn imputer(spec: &Spec<'_>) -> Result<Kernel, Refusal> 
     }))
 }
 
-fn is(value: f64, replaced: f64) -> bool {
+/// Equality under which NaN equals NaN, so that NaN can stand for a missing value.
+fn is_same(value: f64, replaced: f64) -> bool {
     value == replaced || (value.is_nan() && replaced.is_nan())
 }
 
+/// Replaces the `missing` elements. `values` has one replacement for all features, or one for each.
 fn replace<T: Copy>(
     data: &mut [T],
     features: usize,
@@ -159,6 +173,7 @@ fn replace<T: Copy>(
     missing: impl Fn(T) -> bool,
 ) -> Result<(), Reason> {
     fits(values.len(), features)?;
+
     for row in data.chunks_exact_mut(features.max(1)) {
         for (index, value) in row.iter_mut().enumerate() {
             if missing(*value) {
@@ -182,6 +197,7 @@ pub(in crate::operators) fn binarizer(spec: &Spec<'_>) -> Result<Kernel, Refusal
 pub(in crate::operators) fn lower_scaler(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let parameter = |name, default| Some(constants(call.spec.floats(name).ok()?.unwrap_or(&[default])));
     let terms = call.features(builder, 0)?;
+
     let mut math = builder.math(Precision::Single);
     let centred = math.binary(Binary::Sub, &terms, &parameter("offset", 0.0)?)?;
     call.gives([math.binary(Binary::Mul, &centred, &parameter("scale", 1.0)?)?])
@@ -191,10 +207,12 @@ pub(in crate::operators) fn lower_normalizer(builder: &mut Builder, call: &Call<
     let terms = call.features(builder, 0)?;
     let mut math = builder.math(Precision::Single);
     let lines = Lines::one(&terms);
+
     let norm = match call.spec.text("norm", "MAX").ok()? {
         "L1" => math.reduce(Reduction::L1, &terms, lines)?,
         "L2" => math.reduce(Reduction::L2, &terms, lines)?,
         _ => {
+            // Like `normalize`, skip NaN and start from `f32::MIN`.
             let numbers = math.scalar(Binary::Coalesce, &terms, f32::MIN.into())?;
             let greatest = math.reduce(Reduction::Max, &numbers, lines)?;
             math.scalar(Binary::Max, &greatest, f32::MIN.into())?
@@ -217,6 +235,7 @@ pub(in crate::operators) fn lower_imputer(builder: &mut Builder, call: &Call<'_>
         ),
         _ => return None,
     };
+
     let mut math = builder.math(call.precision());
     if f64::is_nan(replaced) {
         return call.gives([math.binary(Binary::Coalesce, &terms, &values)?]);
@@ -228,11 +247,9 @@ pub(in crate::operators) fn lower_imputer(builder: &mut Builder, call: &Call<'_>
 pub(in crate::operators) fn lower_binarizer(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let terms = call.terms(builder, 0)?;
     let threshold = call.spec.float("threshold", 0.0).ok()?;
-    call.gives([builder.math(call.precision()).binary(
-        Binary::Less,
-        &[Term::Constant(threshold.into())],
-        &terms,
-    )?])
+    let threshold = [Term::Constant(threshold.into())];
+    let is_above = builder.math(call.precision()).binary(Binary::Less, &threshold, &terms)?;
+    call.gives([is_above])
 }
 
 #[cfg(test)]
@@ -255,7 +272,7 @@ mod tests {
     #[test]
     fn nan_is_replaced_by_each_features_value() {
         let mut data = [f32::NAN, 1.0, 2.0, f32::NAN];
-        replace(&mut data, 2, &[8.0, 9.0], |value| is(value.into(), f64::NAN)).unwrap();
+        replace(&mut data, 2, &[8.0, 9.0], |value| is_same(value.into(), f64::NAN)).unwrap();
         assert_eq!(data, [8.0, 1.0, 2.0, 9.0]);
         let error = replace(&mut data, 2, &[1.0; 3], |_| true).unwrap_err();
         assert_eq!(error, "expected 1 or 2 attribute values (one per feature), got 3");

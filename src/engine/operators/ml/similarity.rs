@@ -4,6 +4,7 @@
 use super::{Refusal, Spec, wide};
 use crate::columnar::{Binary, Math, Metric, Term};
 
+/// The attribute `kernel_type`, with the entries of `kernel_params` that it uses.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Kind {
     Linear,
@@ -47,19 +48,24 @@ impl Similarity {
         self.features
     }
 
-    /// The columnar form of [`Similarity::of`].
+    /// Emits [`Similarity::of`] into a columnar program, the compiled form of a model that treats each row
+    /// separately.
     pub(super) fn lower(&self, math: &mut Math<'_>, row: &[Term]) -> Option<Vec<Term>> {
+        // `gamma` is folded into the support vectors, so one projection gives `gamma * product + coef0`.
         let mut products = |gamma: f64, coef0: f64| {
             let vectors: Vec<f64> = self.vectors.iter().map(|value| gamma * value).collect();
             math.project(Metric::Product, row, self.features, &vectors, &vec![coef0; self.count()])
         };
+
         match self.kind {
             Kind::Linear => products(1.0, 0.0),
             Kind::Poly { gamma, coef0, degree } => {
-                products(gamma, coef0).and_then(|bases| math.pow(&bases, &[Term::Constant(degree)]))
+                let bases = products(gamma, coef0)?;
+                math.pow(&bases, &[Term::Constant(degree)])
             }
             Kind::Sigmoid { gamma, coef0 } => {
-                products(gamma, coef0).and_then(|sums| math.function("Tanh", &sums))
+                let sums = products(gamma, coef0)?;
+                math.function("Tanh", &sums)
             }
             Kind::Rbf { gamma } => {
                 let distances =
@@ -97,6 +103,7 @@ fn kind(spec: &Spec<'_>) -> Result<Kind, Refusal> {
             )));
         }
     };
+
     Ok(match spec.text("kernel_type", "LINEAR")? {
         "LINEAR" => Kind::Linear,
         "POLY" => Kind::Poly { gamma, coef0, degree },

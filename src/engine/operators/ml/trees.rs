@@ -1,4 +1,12 @@
-//! TreeEnsembleRegressor, TreeEnsembleClassifier and TreeEnsemble over the compiled forest.
+//! The kernels of TreeEnsembleRegressor, TreeEnsembleClassifier and TreeEnsemble.
+//!
+//! At load, the node's attributes are parsed and compiled into a [`Forest`], which computes the raw scores.
+//! This file adds what ONNX defines around them: the precision of the comparisons, the `post_transform`, and
+//! the choice of a class. A binary classifier often has only one score, from which both output columns are
+//! derived.
+//!
+//! The `lower_*` functions emit the same computation into a columnar program, the compiled form of a model
+//! that treats each row separately. They return `None` if the node has no such form.
 
 use std::sync::Arc;
 
@@ -21,6 +29,7 @@ use super::{
 };
 use crate::columnar::{Binary, Builder, Call, Lowered, Precision, Term};
 
+/// Checks that the input `X` is numeric.
 fn numbers(spec: &Spec<'_>) -> Result<(), Refusal> {
     match spec.dtype(0)? {
         dtype @ (DType::F16 | DType::Bool | DType::Str) => {
@@ -90,6 +99,7 @@ impl Trees {
                 self.features()
             ));
         }
+
         match self {
             Trees::F32(forest) => {
                 let mut numbers = vec![0.0; ask(forest, rows, limit)?];
@@ -122,9 +132,10 @@ impl Trees {
         match self {
             Trees::F32(forest) => builder.forest(Arc::clone(forest), &row),
             Trees::F64(forest) => builder.forest(Arc::clone(forest), &row),
-            Trees::Rounding(forest) => builder
-                .convert(&row, Precision::Single)
-                .and_then(|row| builder.forest(Arc::clone(forest), &row)),
+            Trees::Rounding(forest) => {
+                let rounded = builder.convert(&row, Precision::Single)?;
+                builder.forest(Arc::clone(forest), &rounded)
+            }
         }
     }
 
@@ -147,12 +158,14 @@ fn regressor_trees(spec: &Spec<'_>) -> Result<Trees, Refusal> {
     if targets == 1 {
         stated.ensemble.keep_first_weights();
     }
+
     if stated.ensemble.base.len() != targets && !stated.ensemble.base.is_empty() {
         let given = stated.ensemble.base.len();
         return Err(Refusal::invalid(format!(
             "expected {targets} `base_values`, one per target, got {given}"
         )));
     }
+
     Trees::compile(spec, &stated.ensemble, stated.wide)
 }
 
@@ -161,6 +174,7 @@ pub(in crate::operators) fn regressor(spec: &Spec<'_>) -> Result<Kernel, Refusal
     let targets = trees.targets();
     let post = Post::new(spec)?;
     let limit = spec.limits().elements;
+
     Ok(Kernel::host(move |args| {
         let (rows, mut scores) = trees.scores(args.view(0)?, limit)?;
         // ONNX Runtime does not apply `post_transform` to a single target.
@@ -181,6 +195,7 @@ pub(in crate::operators) fn ensemble(spec: &Spec<'_>) -> Result<Kernel, Refusal>
         // Runtimes either skip it for a single target or ignore the attribute entirely.
         return Err(Refusal::unsupported("`post_transform` in opset 5"));
     }
+
     let trees = spec.shared(ensemble_trees)?;
     let limit = spec.limits().elements;
     Ok(Kernel::host(move |args| {
@@ -212,7 +227,8 @@ fn read_classifier(spec: &Spec<'_>) -> Result<Classifier, Refusal> {
     let mut stated = stated(spec, "class")?;
     let labels = classes(spec, "classlabels_int64s")?;
     let post = Post::new(spec)?;
-    let named = |class: u32| {
+
+    let has_weights = |class: u32| {
         stated.ensemble.trees.iter().flat_map(|tree| &tree.weights).any(|weight| weight.target == class)
     };
     let count = labels.len();
@@ -220,7 +236,9 @@ fn read_classifier(spec: &Spec<'_>) -> Result<Classifier, Refusal> {
     if count < 2 {
         return Err(Refusal::unsupported("a classifier with a single class"));
     }
-    if count == 2 && !named(1) {
+
+    // Two classes with weights for only the first have a single score.
+    if count == 2 && !has_weights(1) {
         if bases > 1 {
             return Err(Refusal::unsupported("two `base_values` for a single score"));
         }
@@ -229,12 +247,14 @@ fn read_classifier(spec: &Spec<'_>) -> Result<Classifier, Refusal> {
             if stated.all_positive && post != Post::Logistic { Scores::Probability } else { Scores::Margin };
         return Ok(Classifier { labels, trees, post, scores });
     }
-    if count == 2 && !named(0) {
+
+    if count == 2 && !has_weights(0) {
         return Err(Refusal::unsupported("two classes with weights for only the second"));
     }
     if bases != 0 && bases != count {
         return Err(Refusal::invalid(format!("expected {count} `base_values`, one per class, got {bases}")));
     }
+
     stated.ensemble.targets = count;
     let trees = Trees::compile(spec, &stated.ensemble, stated.wide)?;
     Ok(Classifier { labels, trees, post, scores: Scores::PerClass })
@@ -246,6 +266,7 @@ pub(in crate::operators) fn classifier(spec: &Spec<'_>) -> Result<Kernel, Refusa
     if classifier.scores != Scores::PerClass {
         return Ok(one_score(classifier, limit));
     }
+
     Ok(Kernel::host_many(move |args| {
         let Classifier { labels, trees, post, .. } = &*classifier;
         let count = labels.len();
@@ -262,12 +283,15 @@ fn one_score(classifier: Arc<Classifier>, limit: usize) -> Kernel {
     Kernel::host_many(move |args| {
         let Classifier { ref labels, ref trees, post, .. } = *classifier;
         let (rows, scores) = trees.scores(args.view(0)?, limit)?;
+
         let mut both = Vec::with_capacity(2 * rows);
         let mut chosen = Vec::with_capacity(rows);
         for score in scores {
-            chosen.push(usize::from(score > if probability { 0.5 } else { 0.0 }));
+            let threshold = if probability { 0.5 } else { 0.0 };
+            chosen.push(usize::from(score > threshold));
             both.extend(if probability { [1.0 - score, score] } else { [-score, score] });
         }
+
         if post == Post::Logistic {
             post.apply(&mut both, 2);
         }
@@ -279,6 +303,7 @@ pub(in crate::operators) fn lower_regressor(builder: &mut Builder, call: &Call<'
     if call.name() == "TreeEnsemble" {
         return call.gives([call.spec.shared(ensemble_trees).ok()?.lower(builder, call)?]);
     }
+
     let scores = call.spec.shared(regressor_trees).ok()?.lower(builder, call)?;
     let post = if scores.len() > 1 { Post::new(call.spec).ok()? } else { Post::None };
     call.gives([post.lower(builder, &scores)?])
@@ -286,8 +311,10 @@ pub(in crate::operators) fn lower_regressor(builder: &mut Builder, call: &Call<'
 
 pub(in crate::operators) fn lower_classifier(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let Classifier { labels, trees, post, scores: kind } = &*call.spec.shared(read_classifier).ok()?;
-    let scores = trees.lower(builder, call).and_then(|scores| builder.convert(&scores, Precision::Single))?;
-    // The two scores add up to this.
+    let scores = trees.lower(builder, call)?;
+    let scores = builder.convert(&scores, Precision::Single)?;
+
+    // The two output scores of a binary classifier add up to `total`, so its threshold is half of that.
     let total = match kind {
         Scores::PerClass => {
             return call.gives([labels.lower_greatest(builder, &scores)?, post.lower(builder, &scores)?]);
@@ -295,6 +322,7 @@ pub(in crate::operators) fn lower_classifier(builder: &mut Builder, call: &Call<
         Scores::Probability => 1.0,
         Scores::Margin => -0.0,
     };
+
     let mut math = builder.math(Precision::Single);
     let class = math.binary(Binary::Less, &[Term::Constant(total / 2.0)], &scores)?;
     let both = [math.binary(Binary::Sub, &[Term::Constant(total)], &scores)?, scores].concat();

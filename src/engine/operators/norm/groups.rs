@@ -1,5 +1,7 @@
-//! InstanceNormalization and GroupNormalization: normalize each instance per channel or per group of
-//! channels.
+//! The ONNX operators InstanceNormalization and GroupNormalization.
+//!
+//! Both divide the channels of each entry of a batch `[batch, channels, ..]` into groups, bring each group to
+//! mean 0 and variance 1, and apply a scale and a bias. InstanceNormalization has one group per channel.
 
 use super::{
     super::{
@@ -29,9 +31,11 @@ pub(in crate::operators) fn groups(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     } else {
         let count = usize::try_from(spec.int("num_groups", 0)?).ok().filter(|&count| count > 0);
         let count = count.ok_or_else(|| Refusal::invalid("expected a positive `num_groups`"))?;
+        // Before opset 21, each group has one scale and one bias. Since then, each channel has.
         Groups::Of { count, scaled: spec.version() < 21 }
     };
     let epsilon = f64::from(spec.float("epsilon", 1e-5)?);
+
     Ok(Kernel::host(move |args| {
         let tensor = args.take(0)?;
         each_float!(tensor.dtype(), F => normalized::<F>(args, tensor, groups, epsilon))
@@ -50,6 +54,7 @@ fn normalized<T: Float>(
     let &[_, channels, ref sizes @ ..] = shape.as_slice() else {
         return Err(format!("expected an input of shape [N, C, ..], got {shape:?}"));
     };
+
     let (count, scales) = match groups {
         Groups::Channels => (channels, channels),
         Groups::Of { count, scaled } => (count, if scaled { count } else { channels }),
@@ -61,13 +66,17 @@ fn normalized<T: Float>(
              {scales} scales and biases, got {lengths:?}"
         ));
     }
+
     let size: usize = sizes.iter().product();
     let mut data = T::owned(tensor.data)?;
     for (number, group) in data.chunks_exact_mut((channels / count * size).max(1)).enumerate() {
         let moments = Moments::of(group, epsilon);
         for (channel, values) in group.chunks_exact_mut(size.max(1)).enumerate() {
             let channel = number % count * (channels / count) + channel;
-            let (scale, bias) = (scale[channel * scales / channels], bias[channel * scales / channels]);
+            // Without a scale of its own, a channel uses that of its group.
+            let parameter = channel * scales / channels;
+            let scale = scale[parameter];
+            let bias = bias[parameter];
             for value in values {
                 *value = moments.normalized(*value) * scale + bias;
             }

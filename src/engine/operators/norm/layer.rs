@@ -1,4 +1,7 @@
-//! LayerNormalization: normalizes over all axes from `axis` on.
+//! The ONNX operator LayerNormalization.
+//!
+//! The axes from `axis` on form a *row*. Each row is brought to mean 0 and variance 1, multiplied by a scale,
+//! and shifted by a bias. The optional outputs are each row's mean and inverse standard deviation.
 
 use pulp::{Arch, Simd, WithSimd};
 use smallvec::smallvec;
@@ -34,7 +37,9 @@ pub(in crate::operators) fn layer(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         if dtype == DType::F16 {
             tensor = convert(tensor, DType::F32)?;
         }
+
         let at = axis(at, tensor.shape.len())?;
+        // The shape of the statistics, which have one value per row.
         let mut kept = tensor.shape.clone();
         kept[at..].fill(1);
         if tensor.shape[at..].contains(&0) {
@@ -43,6 +48,7 @@ pub(in crate::operators) fn layer(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
                 tensor.shape
             ));
         }
+
         let (means, inverses) =
             each_float!(tensor.dtype(), F => normalize::<F>(args, &mut tensor, at, epsilon))?;
         Ok(smallvec![convert(tensor, dtype)?, Tensor::f32(kept.clone(), means), Tensor::f32(kept, inverses)])
@@ -61,14 +67,17 @@ fn normalize<T: Float>(
         true => Factors::new(args.view(2)?, &tensor.shape, at)?,
         false => Factors(vec![T::zero(); scale.0.len()]),
     };
+
     let columns = tensor.shape[at..].iter().product();
     let mut data = T::owned(tensor.data.take())?;
     let moments = Arch::new().dispatch(Rows { data: &mut data, columns, epsilon, scale, bias });
     tensor.data = T::data(data);
+
     let narrow = |value: T| value.into() as f32;
     Ok(moments.into_iter().map(|moments| (narrow(moments.mean), narrow(moments.inverse))).unzip())
 }
 
+/// The arguments of the loop over the rows, as a type that `pulp` can dispatch to the CPU's instruction set.
 struct Rows<'a, T> {
     data: &'a mut [T],
     columns: usize,
@@ -101,6 +110,8 @@ impl<T: Float> WithSimd for Rows<'_, T> {
 pub(super) struct Factors<T>(Vec<T>);
 
 impl<T: Float> Factors<T> {
+    /// Broadcasts `view` for an input of `shape` whose rows begin at axis `at`. One row is enough unless
+    /// `view` has more axes than a row.
     pub(super) fn new(view: TensorView<'_>, shape: &[usize], at: usize) -> Result<Self, Reason> {
         let wide = if view.shape().len() <= shape.len() - at { &shape[at..] } else { shape };
         if broadcast(view.shape(), wide)?[..] != *wide {
@@ -109,10 +120,12 @@ impl<T: Float> Factors<T> {
                 view.shape()
             ));
         }
+
         let data = nearest::<T>(view)?;
         if view.shape() == wide {
             return Ok(Factors(data));
         }
+
         let mut factors = Vec::with_capacity(wide.iter().product());
         walk(wide, [&strides(view.shape(), wide)], |[index]| factors.push(data[index]));
         Ok(Factors(factors))

@@ -1,4 +1,7 @@
-//! LpNormalization along one axis, and MeanVarianceNormalization over several.
+//! The ONNX operators LpNormalization, along one axis, and MeanVarianceNormalization, over several.
+//!
+//! The elements that differ only in their indices on those axes form a *group*. A group need not be
+//! contiguous, so each step is a pass over the whole tensor that keeps one `f64` per group.
 
 use super::super::{
     super::{
@@ -11,6 +14,7 @@ use super::super::{
     float::{Float, each_float},
 };
 
+/// LpNormalization: divides each group by its L1 or L2 norm. A group of norm zero becomes zeros.
 pub(in crate::operators) fn norm(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let at = spec.int("axis", -1)?;
     let squares = match spec.int("p", 2)? {
@@ -18,17 +22,23 @@ pub(in crate::operators) fn norm(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         2 => true,
         p => return Err(Refusal::invalid(format!("expected `p` to be 1 or 2, got {p}"))),
     };
+
     Ok(Kernel::host(move |args| {
         let tensor = args.take(0)?;
         let groups = Groups::new(&tensor.shape, &[at])?;
         each_float!(tensor.dtype(), F => {
             let mut data = F::owned(tensor.data)?;
-            let of = |value: f64| if squares { value * value } else { value.abs() };
-            let mut norms = groups.sums(&data, of);
+            let term = |value: f64| if squares { value * value } else { value.abs() };
+            let mut norms = groups.sums(&data, term);
             if squares {
-                norms.iter_mut().for_each(|norm| *norm = norm.sqrt());
+                for norm in &mut norms {
+                    *norm = norm.sqrt();
+                }
             }
-            groups.each(&mut data, |group, value| if norms[group] == 0.0 { 0.0 } else { value / norms[group] });
+
+            groups.each(&mut data, |group, value| {
+                if norms[group] == 0.0 { 0.0 } else { value / norms[group] }
+            });
             Ok(Tensor { shape: tensor.shape, data: F::data(data) })
         })
     }))
@@ -37,6 +47,7 @@ pub(in crate::operators) fn norm(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
 /// Added to the standard deviation, which may be zero.
 pub(in crate::operators) const EPSILON: f64 = 1e-9;
 
+/// MeanVarianceNormalization: brings each group to mean 0 and variance 1.
 pub(in crate::operators) fn standard(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let axes = spec.ints("axes")?.unwrap_or(&[0, 2, 3]).to_vec();
     Ok(Kernel::host(move |args| {
@@ -45,9 +56,11 @@ pub(in crate::operators) fn standard(spec: &Spec<'_>) -> Result<Kernel, Refusal>
         each_float!(tensor.dtype(), F => {
             let mut data = F::owned(tensor.data)?;
             let count = groups.size as f64;
+
             let mut means = groups.sums(&data, |value| value);
             means.iter_mut().for_each(|sum| *sum /= count);
             groups.each(&mut data, |group, value| value - means[group]);
+
             let mut deviations = groups.sums(&data, |value| value * value);
             deviations.iter_mut().for_each(|sum| *sum = (*sum / count).sqrt() + EPSILON);
             groups.each(&mut data, |group, value| value / deviations[group]);
@@ -59,9 +72,9 @@ pub(in crate::operators) fn standard(spec: &Spec<'_>) -> Result<Kernel, Refusal>
 /// The groups of elements that are normalized together.
 struct Groups<'s> {
     shape: &'s [usize],
-    /// The shape with size 1 on the reduced axes.
+    /// The shape with size 1 on the reduced axes. Broadcasting it to `shape` maps each element to its group.
     kept: Vec<usize>,
-    /// Elements of a group.
+    /// The number of elements in a group.
     size: usize,
 }
 

@@ -1,5 +1,7 @@
-//! LRN: local response normalization, which divides each element by a sum of squares over neighbouring
-//! channels.
+//! The ONNX operator LRN (local response normalization): `x / (bias + alpha / size * sum) ^ beta`.
+//!
+//! `sum` is the sum of the squares at the same position in a window of `size` neighbouring channels. The
+//! input has the shape `[batch, channels, ..]`, and a *plane* is one channel of one batch entry.
 
 use super::super::{
     super::{
@@ -11,6 +13,7 @@ use super::super::{
     float::{Float, each_float},
 };
 
+/// The attributes of an LRN node.
 struct Response {
     /// The number of channels in the window before and after an element's own.
     before: usize,
@@ -18,6 +21,7 @@ struct Response {
     /// `alpha / size`, which multiplies the sum of squares.
     factor: f64,
     bias: f64,
+    /// The attribute `beta`.
     power: f64,
 }
 
@@ -31,6 +35,7 @@ pub(in crate::operators) fn local(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         bias: spec.float("bias", 1.0)?.into(),
         power: spec.float("beta", 0.75)?.into(),
     };
+
     Ok(Kernel::host(move |args| {
         let view = args.view(0)?;
         each_float!(view.dtype(), F => {
@@ -47,6 +52,7 @@ impl Response {
         };
         let size = sizes.iter().product::<usize>().max(1);
         budget::products(data.len(), channels.min(self.before.saturating_add(self.after)))?;
+
         let mut output = Vec::with_capacity(data.len());
         let mut squares = vec![0.0_f64; size];
         for instance in data.chunks_exact((channels * size).max(1)) {
@@ -55,11 +61,11 @@ impl Response {
                 squares.fill(0.0);
                 let around = channel.saturating_sub(self.before)..(channel + self.after + 1).min(channels);
                 for plane in &planes[around] {
-                    squares
-                        .iter_mut()
-                        .zip(*plane)
-                        .for_each(|(sum, &value)| *sum += value.into() * value.into());
+                    for (sum, &value) in squares.iter_mut().zip(*plane) {
+                        *sum += value.into() * value.into();
+                    }
                 }
+
                 output.extend(plane.iter().zip(&squares).map(|(&value, square)| {
                     T::nearest(value.into() / (self.bias + self.factor * square).powf(self.power))
                 }));

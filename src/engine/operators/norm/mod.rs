@@ -1,4 +1,6 @@
-//! The normalization operators. Like reductions, they accumulate their statistics in `f64`.
+//! The ONNX normalization operators, and the sums and moments that they share.
+//!
+//! Like reductions, they accumulate their statistics in `f64`, whatever the element type.
 
 pub(super) mod batch;
 pub(super) mod groups;
@@ -9,7 +11,8 @@ pub(super) mod root;
 
 use super::{super::DType, Refusal, Spec, float::Float};
 
-/// Accepts only a `stash_type` of float or float16. Both are computed with at least 32 bits.
+/// Checks `stash_type`, the precision of the statistics. Accepts only float (1) and float16 (10). Both are
+/// computed with at least 32 bits.
 fn check_stash(spec: &Spec<'_>) -> Result<(), Refusal> {
     match spec.int("stash_type", 1)? {
         1 | 10 => Ok(()),
@@ -22,7 +25,7 @@ fn is_half(spec: &Spec<'_>) -> bool {
     (0..spec.inputs()).all(|input| !spec.has(input) || spec.dtype(input) == Ok(DType::F16))
 }
 
-/// The number of independent accumulators.
+/// The number of independent accumulators of a sum, so that an addition need not wait for the previous one.
 const LANES: usize = 8;
 
 /// Sums `of(element)` over `data`.
@@ -54,28 +57,33 @@ impl<T: Float> Moments<T> {
     #[inline(always)]
     fn of(row: &[T], epsilon: f64) -> Moments<T> {
         let first = row.first().map_or(0.0, |&first| first.into());
+
         let mut sums = [0.0; LANES];
         let mut squares = [0.0; LANES];
         let (chunks, rest) = row.as_chunks::<LANES>();
         for chunk in chunks {
             for (&value, (sum, square)) in chunk.iter().zip(sums.iter_mut().zip(&mut squares)) {
-                let far = value.into() - first;
-                *sum += far;
-                *square += far * far;
+                let shifted = value.into() - first;
+                *sum += shifted;
+                *square += shifted * shifted;
             }
         }
         for (&value, (sum, square)) in rest.iter().zip(sums.iter_mut().zip(&mut squares)) {
-            let far = value.into() - first;
-            *sum += far;
-            *square += far * far;
+            let shifted = value.into() - first;
+            *sum += shifted;
+            *square += shifted * shifted;
         }
+
         let count = row.len() as f64;
-        let far = sums.iter().sum::<f64>() / count;
-        let square = squares.iter().sum::<f64>() / count;
+        let shifted_mean = sums.iter().sum::<f64>() / count;
+        let mean_square = squares.iter().sum::<f64>() / count;
         // Rounding can make the variance negative. The clamp propagates NaN.
-        let variance = (square - far * far).clamp(0.0, f64::INFINITY);
-        let exact = first + far;
-        let mean = T::nearest(first + far);
+        let variance = (mean_square - shifted_mean * shifted_mean).clamp(0.0, f64::INFINITY);
+
+        // The mean may have no exact value in `T`, such as that of 16,777,216 and 16,777,218 in `f32`.
+        // Keeping the rounding error keeps such a row centred.
+        let exact = first + shifted_mean;
+        let mean = T::nearest(exact);
         let rest = exact - mean.into();
         let inverse = (variance + epsilon).sqrt().recip();
         Moments { mean, rest: T::nearest(rest), inverse: T::nearest(inverse) }

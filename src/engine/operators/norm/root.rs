@@ -1,4 +1,6 @@
-//! RMSNormalization: divides by the root mean square over all axes from `axis` on.
+//! The ONNX operator RMSNormalization: `x / sqrt(mean(x * x) + epsilon) * scale`.
+//!
+//! The mean is over a *row*, which consists of all axes from `axis` on.
 
 use super::{
     super::{
@@ -35,12 +37,14 @@ pub(in crate::operators) fn root(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         if tensor.dtype() == DType::F16 {
             tensor = convert(tensor, DType::F32)?;
         }
+
         let at = axis(at, tensor.shape.len())?;
         each_float!(tensor.dtype(), F => normalize::<F>(args, &mut tensor, at, epsilon))?;
         convert(tensor, args.dtype(1)?)
     }))
 }
 
+/// Normalizes each row in place. The rows begin at axis `at`.
 fn normalize<T: Float>(
     args: &Args<'_, '_>,
     tensor: &mut Tensor,
@@ -49,6 +53,7 @@ fn normalize<T: Float>(
 ) -> Result<(), Reason> {
     let scale = Factors::<T>::new(args.view(1)?, &tensor.shape, at)?;
     let columns: usize = tensor.shape[at..].iter().product();
+
     let mut data = T::owned(tensor.data.take())?;
     for (number, row) in data.chunks_exact_mut(columns.max(1)).enumerate() {
         let square = sum(row, |value| value * value) / columns as f64;
@@ -57,6 +62,7 @@ fn normalize<T: Float>(
             *value = T::nearest((*value).into() * inverse) * scale;
         }
     }
+
     tensor.data = T::data(data);
     Ok(())
 }

@@ -1,4 +1,8 @@
-//! Functions of each element of one tensor.
+//! ONNX activations and other element-wise functions, on the tensor library burn.
+//!
+//! Each public function builds the kernel of a node at load time, from the primitives of [`DeviceTensor`]. It
+//! returns `None` to leave the node to the engine's native kernel. `mask.choose(a, b)` takes `a` where the
+//! mask is true and `b` elsewhere, and `chain` applies several primitives in order.
 
 use std::f64::consts::FRAC_2_PI;
 
@@ -100,11 +104,12 @@ fn elu(above: f64, below: f64, width: f64) -> Built {
     })
 }
 
-/// burn's own rounds its argument to 32 bits.
+/// The steps of `clamp(alpha * x + beta, 0, 1)`. burn's own hard sigmoid would round its argument to 32 bits.
 fn hard_sigmoid(alpha: f64, beta: f64) -> [Unary; 4] {
     [MulScalar(alpha), AddScalar(beta), ClampMin(0.0), ClampMax(1.0)]
 }
 
+/// `x - bias` above `edge`, `x + bias` below `-edge`, and zero in between.
 fn shrink(bias: f64, edge: f64) -> Built {
     map(move |x| {
         let above = x.unary(GreaterThan(edge))?.choose(&x.unary(AddScalar(-bias))?, &x.scalar(0.0)?)?;
@@ -138,17 +143,18 @@ pub(in crate::operators) fn prelu(_: &Spec<'_>) -> Built {
     kernel(|operands| {
         let x = operands.get(0)?;
         let scaled = x.binary(Mul, &operands.get(1)?.expand(x.shape())?)?;
+
         x.binary(Less, &x.scalar(0.0)?)?.choose(&scaled, &x)
     })
 }
 
-/// burn's sign of NaN is zero.
+/// Sign. A NaN is passed through explicitly, because burn's sign of NaN is zero.
 pub(in crate::operators) fn sign(_: &Spec<'_>) -> Built {
     map(|x| if x.dtype().is_float() { x.unary(IsNan)?.choose(x, &x.unary(Sign)?) } else { x.unary(Sign) })
 }
 
 pub(in crate::operators) fn is_infinite(spec: &Spec<'_>) -> Built {
-    // Nothing is equal to NaN.
+    // An infinity that is not to be detected is replaced with NaN, to which nothing is equal.
     let test = |flag, infinity| spec.flag(flag, true).map(|on| EqualTo(if on { infinity } else { f64::NAN }));
     let above = test("detect_positive", f64::INFINITY)?;
     let below = test("detect_negative", f64::NEG_INFINITY)?;

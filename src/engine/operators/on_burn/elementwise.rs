@@ -1,4 +1,7 @@
-//! Element-wise operators with broadcasting, and casts.
+//! Element-wise ONNX operators with broadcasting, and casts, on the tensor library burn.
+//!
+//! Each public function builds the kernel of a node at load time. It leaves a case to the engine's native
+//! kernel by returning `None`, or by failing with [`Fault::Unsupported`] if the case shows only at run time.
 
 use super::{Built, Computed, kernel, map};
 use crate::{
@@ -27,10 +30,12 @@ fn fold(
     combine: &dyn Fn(&DeviceTensor, &DeviceTensor) -> Computed,
 ) -> Computed {
     check_broadcast(operands, limit)?;
+
     let mut result = operands.get(0)?;
     let alive = budget::alive();
     for index in 1..operands.args.len() {
         result = combine(&result, &operands.get(index)?)?;
+        // Only the newest intermediate result is still alive, so the budget stops counting the earlier ones.
         budget::settle(alive.saturating_add(result.bytes()));
     }
     Ok(result)
@@ -52,10 +57,12 @@ pub(in crate::operators) fn binary(spec: &Spec<'_>) -> Built {
         "GreaterOrEqual" => (Binary::LessOrEqual, true),
         _ => return Ok(None),
     };
+
     // The native kernel reports a missing operand.
     if spec.inputs() != 2 && spec.op().name != "Sum" {
         return Ok(None);
     }
+
     let limit = spec.limits().elements;
     kernel(move |operands| {
         fold(operands, limit, &|a, b| if is_swapped { b.binary(op, a) } else { a.binary(op, b) })
@@ -68,6 +75,7 @@ pub(in crate::operators) fn divide(spec: &Spec<'_>) -> Built {
     if spec.inputs() != 2 || (op == Binary::Rem && spec.flag("fmod", false)?) {
         return Ok(None);
     }
+
     let is_integer = spec.dtype(0)?.is_integer();
     let limit = spec.limits().elements;
     kernel(move |operands| {
@@ -111,6 +119,7 @@ pub(in crate::operators) fn pow(spec: &Spec<'_>) -> Built {
     })
 }
 
+/// The operator Where: takes argument 1 where argument 0 is true, and argument 2 elsewhere.
 pub(in crate::operators) fn choose(spec: &Spec<'_>) -> Built {
     let limit = spec.limits().elements;
     kernel(move |operands| {
@@ -125,11 +134,13 @@ pub(in crate::operators) fn clip(spec: &Spec<'_>) -> Built {
     if fixed.is_some() && !spec.dtype(0)?.is_float() {
         return Ok(None);
     }
+
     kernel(move |operands| {
         let mut x = operands.get(0)?;
         if let Some([low, high]) = fixed {
             return x.chain(&[Unary::ClampMin(low.into()), Unary::ClampMax(high.into())]);
         }
+
         if let Some(low) = operands.optional(1)? {
             let low = low.reshape(&[])?;
             x = x.binary(Binary::Less, &low)?.choose(&low, &x)?;
@@ -146,11 +157,15 @@ pub(in crate::operators) fn clip(spec: &Spec<'_>) -> Built {
 pub(in crate::operators) fn convert(spec: &Spec<'_>) -> Built {
     let from = spec.dtype(0)?;
     let to = if spec.op().name == "Cast" { cast::target(spec)? } else { spec.dtype(1)? };
+
+    // burn panics on a value that the target integer type cannot hold, so it gets only the casts that are
+    // defined for every value.
     let is_signed = |dtype| matches!(dtype, DType::I64 | DType::I32 | DType::I16 | DType::I8);
     let widens = from.is_integer() && to.size() > from.size() && (is_signed(to) || !is_signed(from));
     let is_total = from == to || from == DType::Bool || !to.is_integer() || widens;
     if !is_total || matches!(to, DType::F16 | DType::Str) {
         return Ok(None);
     }
+
     map(move |x| x.cast(to))
 }

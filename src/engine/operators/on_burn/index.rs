@@ -1,4 +1,8 @@
-//! Operators that read or write at indices. The indices are validated and turned into offsets on the host.
+//! The ONNX Gather and Scatter operators and Trilu, on the tensor library burn.
+//!
+//! burn panics on an invalid index, so the indices (`chosen`) are validated and turned into offsets on the
+//! host, by the same functions as for the engine's native kernels. Only the data stays on the device. A
+//! builder returns `None` to leave a node to the native kernel.
 
 use super::{Built, kernel};
 use crate::{
@@ -21,6 +25,7 @@ pub(in crate::operators) fn gather(spec: &Spec<'_>) -> Built {
         let at = axis(at, x.shape().len())?;
         let shape = [&x.shape()[..at], chosen.shape(), &x.shape()[at + 1..]].concat();
         bounded(&shape, &limits)?;
+
         x.select(at, &indices(chosen, x.shape()[at])?)?.reshape(&shape)
     })
 }
@@ -45,12 +50,15 @@ pub(in crate::operators) fn gather_nd(spec: &Spec<'_>) -> Built {
         let (outer, depth) = chosen.shape().split_at(chosen.shape().len() - 1);
         let shape = [outer, &x.shape()[batch + depth[0]..]].concat();
         bounded(&shape, &limits)?;
+
+        // Viewed as a matrix with one slice per row, the input can be read with a single selection of rows.
         let rows: Vec<usize> = starts.into_iter().map(|start| start / size).collect();
         x.reshape(&[x.len() / size, size])?.select(0, &rows)?.reshape(&shape)
     })
 }
 
-/// `None` for the maximum and minimum of floats: burn ignores an update that is NaN.
+/// Reads the attribute `reduction`. Returns `None` for the maximum and minimum of floats, because burn
+/// ignores an update that is NaN.
 fn update(spec: &Spec<'_>) -> Result<Option<Update>, Refusal> {
     Ok(match (spec.text("reduction", "none")?, spec.dtype(0)?.is_float()) {
         ("none", _) => Some(Update::Assign),
@@ -65,7 +73,9 @@ fn update(spec: &Spec<'_>) -> Result<Option<Update>, Refusal> {
 const MISMATCH: Fault = Fault::Unsupported("updates that do not match their indices");
 
 pub(in crate::operators) fn scatter_elements(spec: &Spec<'_>) -> Built {
-    let (at, Some(op)) = (spec.int("axis", 0)?, update(spec)?) else { return Ok(None) };
+    let at = spec.int("axis", 0)?;
+    let Some(op) = update(spec)? else { return Ok(None) };
+
     kernel(move |operands| {
         let x = operands.get(0)?;
         let updates = operands.get(2)?;
@@ -88,12 +98,15 @@ pub(in crate::operators) fn scatter_nd(spec: &Spec<'_>) -> Built {
         if updates.shape() != [outer, &x.shape()[depth[0]..]].concat() {
             return Err(MISMATCH);
         }
+
         budget::ask(updates.len())?;
         let offsets: Vec<usize> = starts.into_iter().flat_map(|start| start..start + size).collect();
         x.scatter(op, &offsets, &updates)
     })
 }
 
+/// Trilu: zeroes the elements on one side of a diagonal of each matrix, with a mask that is built on the
+/// host.
 pub(in crate::operators) fn triangle(spec: &Spec<'_>) -> Built {
     let upper = spec.flag("upper", true)?;
     kernel(move |operands| {
@@ -103,6 +116,7 @@ pub(in crate::operators) fn triangle(spec: &Spec<'_>) -> Built {
         let (&[.., rows, columns], &[diagonal]) = (x.shape(), &diagonal[..]) else {
             return Err(Fault::Unsupported("operands other than matrices and one diagonal"));
         };
+
         budget::ask(rows * columns)?;
         let is_kept = |index: usize| {
             let offset = (index % columns) as i64 - (index / columns) as i64;

@@ -1,4 +1,5 @@
-//! Operators in terms of burn's primitives, for the backends `ndarray` and `wgpu`.
+//! ONNX operators in terms of the primitives of the tensor library burn, for the backends `ndarray` and
+//! `wgpu`. The engine's own implementations are the *native* kernels.
 //!
 //! Each function here builds the burn kernel of a node, or returns `None` for attributes with which burn's
 //! result is not the one that ONNX defines; the [table](super::table) lists those cases. Shapes, axes and
@@ -29,6 +30,7 @@ pub(super) type Built = Result<Option<BurnCall>, Refusal>;
 /// The result of a primitive.
 type Computed = Result<DeviceTensor, Fault>;
 
+/// Boxes a function with one result as a burn kernel, which returns a list of results.
 pub(super) fn boxed<R: Into<Output>>(
     call: impl Fn(&mut Operands<'_, '_, '_>) -> Result<R, Fault> + Send + Sync + 'static,
 ) -> BurnCall {

@@ -1,4 +1,8 @@
-//! Operators that change the shape of a tensor or move its elements.
+//! ONNX operators that change the shape of a tensor or move its elements, on the tensor library burn.
+//!
+//! Each builder reads a node's attributes at load time and returns its kernel. The kernel reads shapes, axes
+//! and ranges on the host and validates them with the functions of the engine's native kernel, because burn
+//! panics on invalid ones. Only the data stays on the device.
 
 use super::{Built, Computed, kernel, map};
 use crate::{
@@ -36,6 +40,7 @@ pub(in crate::operators) fn concat(spec: &Spec<'_>) -> Built {
     kernel(move |operands| {
         let (shape, at) = select::joined_shape(operands.args, at)?;
         limited(&shape, limit)?;
+
         let mut parts = Vec::new();
         for index in 0..operands.args.len() {
             if operands.args.shape(index)?[at] > 0 {
@@ -53,6 +58,7 @@ pub(in crate::operators) fn split(spec: &Spec<'_>) -> Built {
     Ok(Some(Box::new(move |operands| {
         let x = operands.get(0)?;
         let at = axis(at, x.shape().len())?;
+
         let mut end = 0;
         let part = |size: i64| {
             let start = end;
@@ -102,6 +108,7 @@ pub(in crate::operators) fn tile(spec: &Spec<'_>) -> Built {
     kernel(move |operands| {
         let mut x = operands.get(0)?;
         for (at, times) in select::repeats(operands.on_host(1..)?, &limits)?.into_iter().enumerate() {
+            // Repeat along this axis by inserting an axis of size 1 and broadcasting it.
             let (before, along, after) = around(x.shape(), at);
             let mut shape = x.shape().to_vec();
             shape[at] *= times;
@@ -123,15 +130,18 @@ pub(in crate::operators) fn move_blocks(spec: &Spec<'_>) -> Built {
     })
 }
 
-/// Composed of other primitives, because burn's own padding takes its constant as `f32` and does not wrap or
-/// crop.
+/// Pad. It is composed of other primitives, because burn's own padding takes its constant as `f32` and does
+/// not wrap or crop.
 pub(in crate::operators) fn pad(spec: &Spec<'_>) -> Built {
     let mode = pad::mode(spec)?;
     let limits = *spec.limits();
+
     // Before version 11 the pads and the value are attributes.
     let name = if spec.version() < 2 { "paddings" } else { "pads" };
-    let fixed = spec.ints(name)?.filter(|_| spec.version() < 11).map(<[i64]>::to_vec);
+    let listed = spec.ints(name)?;
+    let fixed = if spec.version() < 11 { listed.map(<[i64]>::to_vec) } else { None };
     let value = if fixed.is_some() { spec.float("value", 0.0)?.into() } else { 0.0 };
+
     kernel(move |operands| {
         let x = operands.get(0)?;
         let rank = x.shape().len();
@@ -139,16 +149,23 @@ pub(in crate::operators) fn pad(spec: &Spec<'_>) -> Built {
             Some(pads) => (pad::edges(rank, pads, None)?, None),
             None => {
                 let args = operands.on_host(1..)?;
-                let axes = args.has(3).then(|| args.view(3).and_then(ints)).transpose()?;
+                let axes = if args.has(3) { Some(ints(args.view(3)?)?) } else { None };
                 (pad::edges(rank, &ints(args.view(1)?)?, axes.as_deref())?, operands.optional(2)?)
             }
         };
+
         let shape = pad::padded_shape(x.shape(), &edges, mode, &limits)?;
-        let fill = fill.map_or_else(|| x.scalar(value), |fill| fill.reshape(&[]))?;
+        let fill = match fill {
+            Some(fill) => fill.reshape(&[])?,
+            None => x.scalar(value)?,
+        };
+
         edges.into_iter().enumerate().try_fold(x, |x, (at, edges)| {
             if mode == Mode::Constant {
                 return pad_axis(&x, at, edges, &fill, &limits);
             }
+
+            // The other modes pad with elements of the input, which is a selection along the axis.
             let source = |index: usize| mode.source(index as i64 - edges.0, x.shape()[at]);
             x.select(at, &(0..shape[at]).filter_map(source).collect::<Vec<_>>())
         })
@@ -168,6 +185,7 @@ pub(super) fn pad_axis(
     if kept.is_empty() {
         return Err(Fault::Unsupported("empty tensors"));
     }
+
     let [before, after] = [edges.0, edges.1].map(|edge| edge.max(0) as usize);
     let resized = |size| [&x.shape()[..at], &[size], &x.shape()[at + 1..]].concat();
     bounded(&resized(kept.len().saturating_add(before).saturating_add(after)), limits)?;

@@ -1,4 +1,8 @@
-//! Normalisations.
+//! The ONNX normalization operators, on the tensor library burn.
+//!
+//! Each public function builds the kernel of a node at load time. Batch and layer normalization reshape their
+//! input for a layer of burn; the others are composed of primitives. A case is left to the engine's native
+//! kernel by returning `None`, or by failing with [`Fault::Unsupported`] at run time.
 
 use super::{
     Built, Computed, kernel, map,
@@ -27,7 +31,7 @@ fn is_uniform(spec: &Spec<'_>) -> bool {
     (1..spec.inputs()).all(|input| !spec.has(input) || spec.dtype(input) == spec.dtype(0))
 }
 
-/// Marks the listed axes.
+/// Returns, for each of `rank` axes, whether `axes` lists it.
 fn marked(axes: &[i64], rank: usize) -> Result<Vec<bool>, Reason> {
     let mut marked = vec![false; rank];
     for &at in axes {
@@ -52,6 +56,7 @@ pub(in crate::operators) fn batch(spec: &Spec<'_>) -> Built {
     if spec.flag("training_mode", false)? || !is_uniform(spec) {
         return Ok(None);
     }
+
     let epsilon = epsilon(spec)?;
     kernel(move |operands| {
         let x = operands.get(0)?;
@@ -59,26 +64,31 @@ pub(in crate::operators) fn batch(spec: &Spec<'_>) -> Built {
         let channels = x.shape().get(1).map_or(1, |size| *size);
         let parameters = (1..5).map(|index| vector(operands, index, channels).map(Some));
         let parameters = parameters.collect::<Result<Vec<_>, _>>()?;
+
         let planes = x.reshape(&[batch, channels, x.len() / batch / channels])?;
         normalize(&planes, Layer::BatchNorm { epsilon }, &parameters)?.reshape(x.shape())
     })
 }
 
 pub(in crate::operators) fn layer(spec: &Spec<'_>) -> Built {
+    // burn's layer does not return the outputs `Mean` and `InvStdDev`.
     if spec.gives(1) || spec.gives(2) {
         return Ok(None);
     }
+
     let at = spec.int("axis", -1)?;
     let epsilon = epsilon(spec)?;
     kernel(move |operands| {
         let x = operands.get(0)?;
         let row = &x.shape()[axis(at, x.shape().len())?..];
         let columns = row.iter().product();
+
         let of_row = |parameter: DeviceTensor| match parameter.shape().len() <= row.len() {
             true => parameter.expand(row)?.reshape(&[columns]),
             false => Err(Fault::Unsupported("a scale or bias for each row")),
         };
         let parameters = [Some(of_row(operands.get(1)?)?), operands.optional(2)?.map(of_row).transpose()?];
+
         let rows = x.reshape(&[x.len() / columns, columns])?;
         normalize(&rows, Layer::LayerNorm { epsilon }, &parameters)?.reshape(x.shape())
     })
@@ -93,6 +103,7 @@ pub(in crate::operators) fn root_mean_square(spec: &Spec<'_>) -> Built {
     if !is_uniform(spec) {
         return Ok(None);
     }
+
     let at = spec.int("axis", -1)?;
     let epsilon = epsilon(spec)?;
     kernel(move |operands| {
@@ -109,7 +120,8 @@ pub(in crate::operators) fn groups(spec: &Spec<'_>) -> Built {
     let is_grouped = spec.op().name == "GroupNormalization";
     let groups = is_grouped.then_some(spec.int("num_groups", 0)? as usize);
     // Before version 21 each group has one scale, not each channel.
-    let scales = groups.filter(|_| spec.version() < 21);
+    let scales = if spec.version() < 21 { groups } else { None };
+
     kernel(move |operands| {
         let x = operands.get(0)?;
         let &[batch, channels, ..] = x.shape() else { return Err(MISMATCH) };
@@ -118,14 +130,18 @@ pub(in crate::operators) fn groups(spec: &Spec<'_>) -> Built {
         if !channels.is_multiple_of(groups) {
             return Err(MISMATCH);
         }
+
+        // With one group per row, the root mean square of a centred row is its standard deviation.
         let rows = x.reshape(&[batch * groups, x.len() / batch / groups])?;
         let rows = by_root_mean_square(&rows.binary(Sub, &rows.along(Mean, 1)?)?, epsilon)?;
+
         let mut column = |index| vector(operands, index, scales)?.reshape(&[scales, 1]);
         let planes = rows.reshape(&[batch, scales, x.len() / batch / scales])?;
         planes.binary(Mul, &column(1)?)?.binary(Add, &column(2)?)?.reshape(x.shape())
     })
 }
 
+/// LpNormalization: divides by the L1 or L2 norm along an axis. The result is zero where the norm is.
 pub(in crate::operators) fn lp(spec: &Spec<'_>) -> Built {
     let at = spec.int("axis", -1)?;
     let p = spec.int("p", 2)?;

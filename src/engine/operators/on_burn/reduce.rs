@@ -1,4 +1,7 @@
-//! Reductions, cumulative sums and products, and softmax.
+//! The ONNX reductions, cumulative sums and products, and softmax, on the tensor library burn.
+//!
+//! Each builder reads a node's attributes at load time and returns its kernel, or `None` to leave the node to
+//! the engine's native kernel.
 
 use super::{Built, Computed, kernel, map, movement::pad_axis};
 use crate::{
@@ -12,7 +15,7 @@ use crate::{
     },
 };
 
-/// Reduces the marked axes one after the other, and keeps them.
+/// Reduces each axis for which `axes` is true, one after the other. The reduced axes remain, with size 1.
 pub(super) fn over(x: &DeviceTensor, op: AlongAxis, axes: &[bool]) -> Computed {
     (0..axes.len()).filter(|&at| axes[at]).try_fold(x.clone(), |x, at| x.along(op, at))
 }
@@ -21,7 +24,7 @@ pub(super) fn squares(x: &DeviceTensor) -> Computed {
     x.binary(Binary::Mul, x)
 }
 
-/// Shifts by the maximum where that is finite, so that no exponential overflows.
+/// `ln(sum(exp(x)))`. Shifts by the maximum where that is finite, so that no exponential overflows.
 fn log_sum_exp(x: &DeviceTensor, axes: &[bool]) -> Computed {
     let max = over(x, AlongAxis::Max, axes)?;
     let shift = max.chain(&[Unary::Abs, Unary::EqualTo(f64::INFINITY)])?.choose(&x.scalar(0.0)?, &max)?;
@@ -43,6 +46,7 @@ pub(in crate::operators) fn reduce(spec: &Spec<'_>) -> Built {
         "ReduceLogSum" => |x, axes| over(x, Sum, axes)?.unary(Unary::Log),
         _ => log_sum_exp,
     };
+
     let axes = Axes::new(spec)?;
     kernel(move |operands| {
         let x = operands.get(0)?;
@@ -56,6 +60,7 @@ pub(in crate::operators) fn arg_extreme(spec: &Spec<'_>) -> Built {
     if spec.flag("select_last_index", false)? {
         return Ok(None);
     }
+
     let at = spec.int("axis", 0)?;
     let keep = spec.flag("keepdims", true)?;
     let op = if spec.op().name == "ArgMax" { AlongAxis::ArgMax } else { AlongAxis::ArgMin };
@@ -73,12 +78,14 @@ pub(in crate::operators) fn cumulative(spec: &Spec<'_>) -> Built {
     let exclusive = spec.flag("exclusive", false)?;
     let reverse = spec.flag("reverse", false)?;
     let limits = *spec.limits();
+
     kernel(move |operands| {
         let x = operands.get(0)?;
         let [at] = ints(operands.on_host(1..)?.view(1)?)?[..] else {
             return Err(Fault::Unsupported("an axis that is not one number"));
         };
         let at = axis(at, x.shape().len())?;
+
         let flip = |x: DeviceTensor| match reverse {
             false => Ok(x),
             true => {
@@ -86,8 +93,11 @@ pub(in crate::operators) fn cumulative(spec: &Spec<'_>) -> Built {
                 x.select(at, &(0..x.shape()[at]).rev().collect::<Vec<_>>())
             }
         };
+
         let mut x = flip(x)?;
         if exclusive {
+            // An exclusive result omits the element itself, so shift the input by one and put the identity
+            // first.
             x = pad_axis(&x, at, (1, -1), &x.scalar(identity)?, &limits)?;
         }
         flip(x.along(op, at)?)

@@ -190,7 +190,7 @@ fn on(backend: Backend) -> Options {
 /// The first output, and the implementation of the last step.
 fn run(model: &Model, inputs: &[Tensor]) -> Result<(Tensor, Option<RanOn>), String> {
     let views: Vec<_> = inputs.iter().map(Tensor::view).collect();
-    let mut last: _ = None;
+    let mut last = None;
     let outputs = model.run_traced(&views, &mut |_, ran_on| last = Some(ran_on));
     Ok((outputs.map_err(|error| error.to_string())?.remove(0), last))
 }

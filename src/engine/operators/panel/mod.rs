@@ -1,5 +1,8 @@
 //! Matrix multiplication by constant weights, which are packed into column panels at load.
 //!
+//! The product is `[rows, inner] * [inner, columns]`. A *panel* is a strip of adjacent columns of the
+//! weights, two SIMD vectors wide, that is stored contiguously.
+//!
 //! A panel's accumulators stay in registers while its weights stream by, so each weight is loaded once for
 //! several rows and only the result is stored. This is the inner kernel of Goto and van de Geijn, "Anatomy of
 //! high-performance matrix multiplication" (ACM TOMS 34, 2008), without their packing on every call. It uses
@@ -54,7 +57,7 @@ pub(crate) struct Panels<T = f32> {
     arch: Arch,
     inner: usize,
     columns: usize,
-    /// Columns of a panel.
+    /// The number of columns in a panel.
     width: usize,
     /// One bias per column, zero-padded to whole panels.
     bias: Vec<T>,
@@ -82,10 +85,12 @@ impl<T: Packed> Panels<T> {
         let width = REGISTERS * lanes::<T>(arch);
         let is_narrow = inner > 0 && (1..=width / 8).contains(&columns);
         let count = inner * if is_narrow { columns } else { columns.next_multiple_of(width) };
+
         budget::hold(count.saturating_mul(size_of::<T>()))?;
         let mut weights = AVec::new(CACHELINE_ALIGN);
         weights.resize(count, T::zero());
         let weights = Arc::new(weights);
+
         let bias = vec![T::zero(); columns.next_multiple_of(width)];
         Ok(Panels { arch, inner, columns, width, bias, least: T::neg_infinity(), weights, is_narrow })
     }
@@ -152,6 +157,7 @@ pub(crate) struct PanelView<'a, T> {
     pub(crate) least: &'a T,
 }
 
+/// The arguments of [`Panels::squared_distances`] for one row, as a type that `pulp` can dispatch.
 struct Distances<'a, T> {
     panels: &'a Panels<T>,
     row: &'a [T],
@@ -170,6 +176,7 @@ impl<T: Packed> WithSimd for Distances<'_, T> {
                 out[0] = pairs.fold(panel.bias[0], |sum, (value, weight)| sum + (*value - *weight).powi(2));
                 continue;
             }
+
             let mut sums = [T::splat(simd, T::zero()); REGISTERS];
             for (value, weights) in
                 self.row.iter().zip(T::registers::<S>(panel.weights).as_chunks::<REGISTERS>().0)
@@ -179,6 +186,7 @@ impl<T: Packed> WithSimd for Distances<'_, T> {
                     *sum = T::fused(simd, difference, difference, *sum);
                 }
             }
+
             for ((out, sum), bias) in out.iter_mut().zip(bytemuck::cast_slice::<_, T>(&sums)).zip(panel.bias)
             {
                 *out = *sum + *bias;
@@ -187,6 +195,7 @@ impl<T: Packed> WithSimd for Distances<'_, T> {
     }
 }
 
+/// Asks the dispatched instruction set how many `T` fit into a vector.
 struct Lanes<T>(PhantomData<T>);
 
 impl<T: Packed> WithSimd for Lanes<T> {
@@ -198,7 +207,8 @@ impl<T: Packed> WithSimd for Lanes<T> {
 }
 
 /// Adds `rows * weights` to each row's sums. With few rows, `CHAINS` independent partial sums hide the
-/// latency of multiply-add. `step` is called with the index of each step.
+/// latency of multiply-add. `step` is called with the index of each group of `CHAINS` weight rows, so that
+/// the caller can prefetch.
 #[inline(always)]
 pub(super) fn accumulate<
     S: Simd,
@@ -216,13 +226,16 @@ pub(super) fn accumulate<
     let mut chains = [[[T::splat(simd, T::zero()); REGISTERS]; ROWS]; CHAINS];
     chains[0] = *sums;
     let (groups, last) = weights.as_chunks::<CHAINS>();
+
     // Slice the rows to the weights' length, so that the loops need no bounds checks.
     let mut heads = [&[][..]; ROWS];
     let mut tails = [&[][..]; ROWS];
     for ((head, tail), row) in heads.iter_mut().zip(&mut tails).zip(rows) {
         let (groups_of_row, rest) = row.as_chunks::<CHAINS>();
-        (*head, *tail) = (&groups_of_row[..groups.len()], &rest[..last.len()]);
+        *head = &groups_of_row[..groups.len()];
+        *tail = &rest[..last.len()];
     }
+
     for (index, weights) in groups.iter().enumerate() {
         step(index);
         for (chain, (sums, weights)) in chains.iter_mut().zip(weights).enumerate() {
@@ -231,11 +244,13 @@ pub(super) fn accumulate<
             }
         }
     }
+
     for (index, weights) in last.iter().enumerate() {
         for (sums, values) in chains[0].iter_mut().zip(&tails) {
             add(simd, sums, values[index], weights);
         }
     }
+
     *sums = chains[0];
     for chain in &chains[1..] {
         for (sum, other) in sums.as_flattened_mut().iter_mut().zip(chain.as_flattened()) {
@@ -279,6 +294,7 @@ fn along_rows<S: Simd, T: Packed>(simd: S, panels: &Panels<T>, rows: &[T], out: 
     }
 }
 
+/// The arguments of [`Panels::multiply`], as a type that `pulp` can dispatch to the CPU's instruction set.
 struct Multiply<'a, T> {
     panels: &'a Panels<T>,
     rows: &'a [T],
@@ -300,6 +316,7 @@ impl<T: Packed> WithSimd for Multiply<'_, T> {
 }
 
 impl<T: Packed> Multiply<'_, T> {
+    /// Multiplies `ROWS` rows at a time by each panel, and prefetches the next panel meanwhile.
     #[inline(always)]
     fn by<S: Simd, const ROWS: usize>(self, simd: S) {
         let Panels { inner, columns, width, .. } = *self.panels;
@@ -317,6 +334,9 @@ impl<T: Packed> Multiply<'_, T> {
                     panel.rows::<ROWS, 1>(simd, rows, row, out, |index| prefetch.step(index));
                     row += ROWS;
                 }
+
+                // The remaining rows go in groups of 4, 2 and 1. The fewer the rows, the more chains they
+                // need.
                 if row + 4 <= count {
                     panel.rows::<4, 1>(simd, rows, row, out, |_| {});
                     row += 4;
@@ -379,6 +399,7 @@ impl<'a, S: Simd, T: Packed> Panel<'a, S, T> {
         // The bias and lower bound are loaded afterwards, so that they take no registers from the sums.
         let mut sums = [[T::splat(simd, T::zero()); REGISTERS]; ROWS];
         accumulate::<S, T, ROWS, REGISTERS, CHAINS>(simd, rows, self.weights, &mut sums, step);
+
         for (row, sums) in sums.iter_mut().enumerate() {
             for (sum, bias) in sums.iter_mut().zip(self.bias) {
                 *sum = T::at_least(simd, T::sum(simd, *sum, *bias), T::splat(simd, *self.least));

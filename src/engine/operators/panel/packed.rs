@@ -1,4 +1,7 @@
 //! SIMD arithmetic that is generic over `f32` and `f64`.
+//!
+//! The SIMD library `pulp` names each operation after its type, such as `add_f32s`. [`Packed`] gives them
+//! common names, so that matrix multiplication and the recurrent layers are written once for both types.
 
 use pulp::{Simd, bytemuck};
 
@@ -10,6 +13,7 @@ pub(crate) trait Packed: Float + bytemuck::Pod {
     /// A vector of this type.
     type Register<S: Simd>: Copy + bytemuck::Pod;
 
+    /// Views `values` as whole vectors, without the remainder.
     fn registers<S: Simd>(values: &[Self]) -> &[Self::Register<S>];
     fn splat<S: Simd>(simd: S, value: Self) -> Self::Register<S>;
     fn sum<S: Simd>(simd: S, a: Self::Register<S>, b: Self::Register<S>) -> Self::Register<S>;
@@ -37,10 +41,11 @@ pub(crate) trait Packed: Float + bytemuck::Pod {
     fn logistic<S: Simd>(simd: S, value: Self::Register<S>) -> Self::Register<S>;
 }
 
+/// Implements [`Packed`] for a float type, given the names of `pulp`'s operations on it.
 macro_rules! packed {
     (
-        $float:ty, $register:ident, $registers:ident, $splat:ident, $add:ident, $total:ident, $mul:ident, $mul_add:ident, $less:ident,
-        $select:ident, $sub:ident, $tanh:path, $logistic:path
+        $float:ty, $register:ident, $registers:ident, $splat:ident, $add:ident, $total:ident, $mul:ident,
+        $mul_add:ident, $less:ident, $select:ident, $sub:ident, $tanh:path, $logistic:path
     ) => {
         impl Packed for $float {
             type Register<S: Simd> = S::$register;

@@ -1,4 +1,7 @@
-//! AveragePool and LpPool.
+//! The ONNX operators AveragePool and LpPool: the mean or the Lp norm of each sliding window.
+//!
+//! Both sum the windows with [`fold()`] and then finish each sum, by a division or a root. [`Planes`] is the
+//! geometry of the window over each *plane*, one channel of one batch entry.
 
 use super::{
     super::{
@@ -15,11 +18,14 @@ pub(in crate::operators) fn average(spec: &Spec<'_>) -> Result<Kernel, Refusal> 
     let sliding = Sliding::new(spec)?;
     let counts_padding = spec.flag("count_include_pad", false)?;
     let limit = spec.limits().elements;
+
     Ok(Kernel::host(move |args| {
         let planes = Planes::new(args.view(0)?.shape(), &sliding, limit)?;
         if !counts_padding {
+            // A window that covers only padding would divide by zero.
             planes.check_padding()?;
         }
+
         each_float!(args.dtype(0)?, F => {
             let means = means::<F>(&planes, args.elements(0)?, counts_padding);
             Ok(Tensor { shape: planes.shape, data: F::data(means) })
@@ -27,10 +33,12 @@ pub(in crate::operators) fn average(spec: &Spec<'_>) -> Result<Kernel, Refusal> 
     }))
 }
 
+/// LpPool.
 pub(in crate::operators) fn norm(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let sliding = Sliding::new(spec)?;
     let power = power(spec)?;
     let limit = spec.limits().elements;
+
     Ok(Kernel::host(move |args| {
         let planes = Planes::new(args.view(0)?.shape(), &sliding, limit)?;
         each_float!(args.dtype(0)?, F => {
@@ -82,7 +90,8 @@ fn norms<T: Float>(planes: &Planes, data: &[T], power: i32) -> Vec<T> {
     output
 }
 
-/// The divisor of each output: the number of elements in its window.
+/// The divisor of each output of a plane: the number of elements in its window, which is the product of the
+/// counts along the axes.
 pub(in crate::operators) fn counts(planes: &Planes, counts_padding: bool) -> Vec<f64> {
     let mut counts = vec![1.0];
     for axis in &planes.axes {

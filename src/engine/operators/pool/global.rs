@@ -1,4 +1,7 @@
-//! GlobalAveragePool, GlobalMaxPool and GlobalLpPool: reduce each plane to one value.
+//! The ONNX operators GlobalAveragePool, GlobalMaxPool and GlobalLpPool.
+//!
+//! They reduce each *plane*, one channel of one entry of a batch `[batch, channels, ..]`, to one value. The
+//! spatial axes remain, with size 1.
 
 use super::{
     super::{
@@ -15,6 +18,7 @@ use super::{
 enum Global {
     Average,
     Max,
+    /// The Lp norm with this `p`.
     Norm(i32),
 }
 
@@ -24,6 +28,7 @@ pub(in crate::operators) fn global(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         "GlobalMaxPool" => Global::Max,
         _ => Global::Norm(power(spec)?),
     };
+
     Ok(Kernel::host(move |args| {
         let mut shape = args.shape(0)?.to_vec();
         let sizes = shape.get_mut(2..).unwrap_or_default();
@@ -35,6 +40,7 @@ pub(in crate::operators) fn global(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
             ));
         }
         sizes.fill(1);
+
         each_float!(args.dtype(0)?, F => {
             let planes = args.elements::<F>(0)?.chunks_exact(size);
             Ok(Tensor { shape, data: F::data(planes.map(|plane| pooled(plane, of)).collect()) })

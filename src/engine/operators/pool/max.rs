@@ -1,4 +1,7 @@
-//! MaxPool: the maximum of each window, and optionally its index.
+//! The ONNX operator MaxPool: the maximum of each sliding window, and optionally its index.
+//!
+//! Without indices, [`fold()`] reduces the windows one axis at a time. With them, each window is scanned in
+//! full. A *plane* is one channel of one entry of the input `[batch, channels, ..]`.
 
 use smallvec::smallvec;
 
@@ -27,21 +30,20 @@ pub(in crate::operators) fn max(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let columns_first = spec.flag("storage_order", false)?;
     let wants_indices = spec.gives(1);
     let limit = spec.limits().elements;
+
     Ok(Kernel::host_many(move |args| {
         let view = args.view(0)?;
         let planes = Planes::new(view.shape(), &sliding, limit)?;
         planes.check_padding()?;
+
         let indices = wants_indices.then_some(columns_first);
         if wants_indices {
             // Finding the indices scans every window in full.
-            budget::work(
-                planes
-                    .shape
-                    .iter()
-                    .product::<usize>()
-                    .saturating_mul(volume(&planes.axes, |axis| axis.kernel)),
-            )?;
+            let outputs: usize = planes.shape.iter().product();
+            let window_size = volume(&planes.axes, |axis| axis.kernel);
+            budget::work(outputs.saturating_mul(window_size))?;
         }
+
         match view {
             TensorView::F32 { data, .. } => Ok(pool(&planes, data, indices)),
             TensorView::F64 { data, .. } => Ok(pool(&planes, data, indices)),
@@ -66,7 +68,8 @@ fn pool<T: Number + Element>(
             let indices = indices_of_largest(planes, data);
             let values = indices.iter().map(|&index| data[index]).collect();
             let index = |&index: &usize| {
-                (index - index % planes.size + numbered(planes, index % planes.size, columns_first)) as i64
+                let in_plane = index % planes.size;
+                (index - in_plane + numbered(planes, in_plane, columns_first)) as i64
             };
             let indices = indices.iter().map(index).collect();
             smallvec![tensor(values), Tensor::i64(planes.shape.clone(), indices)]
@@ -82,6 +85,8 @@ fn largest<T: Number>(planes: &Planes, data: &[T]) -> Vec<T> {
 
 /// The flat input index of each window's first maximum.
 fn indices_of_largest<T: Number>(planes: &Planes, data: &[T]) -> Vec<usize> {
+    // `gather` visits the values under a window. Here the values are the indices of a plane themselves. An
+    // output starts out of range, so that its first element always replaces it.
     let within: Vec<usize> = (0..planes.size).collect();
     let mut output = vec![usize::MAX; planes.shape.iter().product()];
     for (plane, output) in output.chunks_exact_mut(planes.out).enumerate() {
@@ -105,6 +110,7 @@ fn numbered(planes: &Planes, index: usize, columns_first: bool) -> usize {
     if !columns_first {
         return index;
     }
+
     let mut rest = index;
     let mut number = 0;
     for Axis { size, .. } in planes.axes.iter().rev() {

@@ -1,4 +1,7 @@
-//! The pooling operators, which reduce each sliding window or each whole plane to one value.
+//! The ONNX pooling operators, which reduce each sliding window or each whole plane to one value.
+//!
+//! A *plane* is one channel of one batch entry. This file has the geometry that the operators with a window
+//! share.
 
 pub(super) mod average;
 mod fold;
@@ -16,15 +19,17 @@ use super::{
 /// A window over each plane of an input `[batch, channels, ..]`.
 pub(super) struct Planes {
     pub(super) axes: Axes,
-    /// Elements of a plane of the input.
+    /// The number of elements in a plane of the input.
     size: usize,
-    /// Elements of a plane of the output.
+    /// The number of elements in a plane of the output.
     out: usize,
     /// The shape of the output.
     pub(super) shape: Vec<usize>,
 }
 
 impl Planes {
+    /// Lays the window over an input of `shape`. Checks the output against the element `limit`, and charges
+    /// the budget for computing it.
     pub(super) fn new(shape: &[usize], sliding: &Sliding, limit: usize) -> Result<Planes, Reason> {
         let (Some((outer, sizes)), Some(kernel)) = (shape.split_at_checked(2), &sliding.kernel) else {
             return Err(format!(
@@ -32,6 +37,7 @@ impl Planes {
             ));
         };
         let axes = sliding.over(sizes, kernel)?;
+
         let mut shape = outer.to_vec();
         shape.extend(sizes);
         for (at, axis) in axes.iter().enumerate() {
@@ -39,6 +45,7 @@ impl Planes {
             shape[outer.len() + at] = axis.out;
             budget::products(elements(&shape, limit)?, axis.kernel)?;
         }
+
         let size = volume(&axes, |axis| axis.size);
         let out = volume(&axes, |axis| axis.out);
         Ok(Planes { axes, size, out, shape })

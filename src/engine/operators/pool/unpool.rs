@@ -1,4 +1,8 @@
-//! MaxUnpool: the partial inverse of MaxPool, which scatters each value to its index in a tensor of zeros.
+//! The ONNX operator MaxUnpool: the partial inverse of MaxPool, which scatters each value to its index in a
+//! tensor of zeros.
+//!
+//! The indices refer to the shape that is inferred for MaxPool's input. A larger `output_shape` is reached
+//! afterwards, by padding with zeros.
 
 use super::super::{
     super::{
@@ -38,6 +42,7 @@ pub(in crate::operators) fn unpool(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
                 args.view(1)?.shape()
             ));
         }
+
         each_float!(args.dtype(0)?, F => {
             let data = scattered::<F>(args.elements(0)?, args.i64(1)?, &shape)?;
             Ok(Tensor { data: F::data(framed(data, &shape, &asked)), shape: asked })
@@ -57,10 +62,13 @@ fn unpooled(pooled: &[usize], sliding: &Sliding) -> Result<Vec<usize>, Reason> {
             "expected `kernel_shape` to have one entry per spatial axis of {sizes:?}, got {kernel:?}"
         ));
     }
+
     let mut shape = outer.to_vec();
     for (at, (&size, &kernel)) in sizes.iter().zip(kernel).enumerate() {
-        let (stride, (before, after)) =
-            (sliding.stride(at, sizes.len())?, sliding.cropped(at, sizes.len(), 0, None)?);
+        let stride = sliding.stride(at, sizes.len())?;
+        let (before, after) = sliding.cropped(at, sizes.len(), 0, None)?;
+
+        // The size is `(size - 1) * stride + kernel - padding`.
         let steps = size.checked_sub(1).and_then(|steps| steps.checked_mul(stride));
         let whole = steps.and_then(|steps| steps.checked_add(kernel));
         let padding = Axis::padded(0, before, after)?;
@@ -72,6 +80,7 @@ fn unpooled(pooled: &[usize], sliding: &Sliding) -> Result<Vec<usize>, Reason> {
     Ok(shape)
 }
 
+/// A tensor of zeros with each of `values` at its flat index.
 fn scattered<T: Float>(values: &[T], indices: &[i64], shape: &[usize]) -> Result<Vec<T>, Reason> {
     let mut data = vec![T::zero(); shape.iter().product()];
     for (&value, &index) in values.iter().zip(indices) {
@@ -86,6 +95,7 @@ fn framed<T: Float>(data: Vec<T>, shape: &[usize], wide: &[usize]) -> Vec<T> {
     if shape == wide {
         return data;
     }
+
     let mut frame = vec![T::zero(); wide.iter().product()];
     let mut values = data.into_iter();
     let steps = strides(wide, wide);

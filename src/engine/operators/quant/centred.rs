@@ -1,5 +1,9 @@
-//! Shared steps of ConvInteger, MatMulInteger, QLinearConv and QLinearMatMul: type checks, subtracting zero
-//! points, and requantizing.
+//! Shared steps of the ONNX operators ConvInteger, MatMulInteger, QLinearConv and QLinearMatMul: type checks,
+//! subtracting zero points, and requantizing.
+//!
+//! An 8-bit value `q` stands for `(q - zero_point) * scale`, and `q - zero_point` is its *centred* value. The
+//! operators sum products of centred values in `i32`. The two QLinear ones then *requantize* the sums to 8
+//! bits.
 
 use super::{
     super::{
@@ -32,7 +36,9 @@ pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal
 /// output's scale and zero point, then an optional bias. The output is 8-bit.
 pub(in crate::operators) fn quantized_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     for input in [0, 3] {
-        let (dtype, scale, zero) = (spec.dtype(input)?, spec.dtype(input + 1)?, spec.dtype(input + 2)?);
+        let dtype = spec.dtype(input)?;
+        let scale = spec.dtype(input + 1)?;
+        let zero = spec.dtype(input + 2)?;
         if !is_byte(dtype) || zero != dtype || scale != DType::F32 {
             return Err(Refusal::invalid(format!(
                 "expected an i8 or u8 input, an f32 scale and a zero point of the input's \
@@ -40,9 +46,11 @@ pub(in crate::operators) fn quantized_types(spec: &Spec<'_>) -> Result<Vec<DType
             )));
         }
     }
+
     if spec.has(8) && spec.dtype(8)? != DType::I32 {
         return Err(Refusal::invalid("expected `B` of type i32"));
     }
+
     match (spec.dtype(6)?, spec.dtype(7)?) {
         (DType::F32, dtype) if is_byte(dtype) => Ok(vec![dtype]),
         (scale, dtype) => Err(Refusal::invalid(format!(
@@ -69,6 +77,7 @@ pub(super) fn centred<T: Centred>(
 ) -> Result<Vec<T>, Reason> {
     let numbers = widened(view)?;
     let Some(zero) = zero else { return Ok(numbers) };
+
     let shape = view.shape();
     if broadcast(shape, zeros)?[..] != *shape {
         return Err(format!(
@@ -87,7 +96,7 @@ fn widened<T: Centred>(view: TensorView<'_>) -> Result<Vec<T>, Reason> {
 }
 
 /// Requantizes `i32` sums to 8 bits with `y_scale` and `y_zero_point`. `scales` holds the scales of the sums,
-/// and is broadcast over them.
+/// and is broadcast over them. `y_scale` and `y_zero_point` are the arguments 6 and 7.
 pub(super) fn requantized(
     args: &Args<'_, '_>,
     shape: Vec<usize>,
@@ -102,10 +111,12 @@ pub(super) fn requantized(
             "cannot broadcast scales of shape {scales_shape:?} to the output of shape {shape:?}"
         ));
     }
+
     let sums: Vec<f32> = sums.iter().map(|&sum| sum as f32).collect();
     let rounded = zip((&shape, &sums), (scales_shape, &scales), &shape, |sum, by| {
         (sum * (by / scale)).round_ties_even()
     });
+
     let data = match args.view(7)? {
         TensorView::I8 { data: &[zero], .. } => Data::I8(shifted(rounded, zero)),
         TensorView::U8 { data: &[zero], .. } => Data::U8(shifted(rounded, zero)),
@@ -114,6 +125,7 @@ pub(super) fn requantized(
     Ok(Tensor { shape, data })
 }
 
+/// Adds the zero point, saturating at the bounds of the type.
 fn shifted<T: Quantized>(rounded: Vec<f32>, zero: T) -> Vec<T> {
     rounded.into_iter().map(|value| T::saturated(f64::from(value) + zero.to_f64())).collect()
 }

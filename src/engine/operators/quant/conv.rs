@@ -1,5 +1,8 @@
-//! ConvInteger and QLinearConv. Constant weights use the packed `f32` kernel if every possible sum is exact
-//! in `f32`.
+//! The ONNX operators ConvInteger and QLinearConv: convolution of 8-bit tensors.
+//!
+//! Both subtract the zero points from the input and the weights ("centre" them) and sum the products.
+//! ConvInteger returns the `i32` sums; QLinearConv scales them back to 8 bits. Constant weights use the
+//! packed `f32` kernel if every possible sum is exact in `f32`.
 
 use super::{
     super::{
@@ -20,7 +23,9 @@ const FARTHEST: u64 = 255;
 struct Conv {
     sliding: Sliding,
     groups: usize,
+    /// The most elements that the output may have.
     limit: usize,
+    /// The centred weights for the `f32` kernel, if it can be used.
     packed: Option<Filters>,
 }
 
@@ -47,16 +52,20 @@ impl Conv {
                 shape[1]
             ));
         }
+
         let input = centred::<i32>(input, zero, &[])?;
         let Some(packed) = &self.packed else {
             return Ok((shape, convolve(&shapes, &input, &of_filters(filters, zeros)?, bias)));
         };
+
         let input: Vec<f32> = input.into_iter().map(|value| value as f32).collect();
         let mut sums: Vec<i32> = packed.convolve(&shapes, &input).into_iter().map(|sum| sum as i32).collect();
         if let Some(bias) = bias {
             let planes = sums.chunks_exact_mut(shape[2..].iter().product::<usize>().max(1));
             for (plane, bias) in planes.zip(bias.iter().cycle()) {
-                plane.iter_mut().for_each(|sum| *sum = sum.wrapping_add(*bias));
+                for sum in plane {
+                    *sum = sum.wrapping_add(*bias);
+                }
             }
         }
         Ok((shape, sums))
@@ -69,6 +78,9 @@ fn packed(spec: &Spec<'_>, filters: usize, zeros: usize, groups: usize) -> Optio
     let zeros = if spec.has(zeros) { Some(spec.constant(zeros)?) } else { None };
     let weights = of_filters(constant.view(), zeros.as_ref().map(|zeros| zeros.view())).ok()?;
     let count = *constant.shape.first()?;
+
+    // No result exceeds the sum of a filter's absolute weights times the largest input, and `f32` holds every
+    // integer up to 2^24.
     let size = |weights: &[i32]| weights.iter().map(|weight| u64::from(weight.unsigned_abs())).sum::<u64>();
     let largest = weights.chunks(weights.len().checked_div(count)?.max(1)).map(size).max()?;
     let tensor = Tensor::f32(constant.shape.clone(), weights.iter().map(|&weight| weight as f32).collect());
@@ -92,6 +104,7 @@ fn for_each_filter(shape: &[usize], rank: usize) -> Vec<usize> {
     }
 }
 
+/// ConvInteger. Its inputs are `x`, `w`, and optionally their zero points.
 pub(in crate::operators) fn conv(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let conv = Conv::new(spec, 1, 3)?;
     Ok(Kernel::host(move |args| {
@@ -101,12 +114,15 @@ pub(in crate::operators) fn conv(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
+/// QLinearConv. Its inputs are `x` and `w`, each followed by its scale and zero point, then the scale and
+/// zero point of the output, and an optional bias.
 pub(in crate::operators) fn quantized_conv(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let conv = Conv::new(spec, 3, 5)?;
     Ok(Kernel::host(move |args| {
         let input = (args.view(0)?, Some(args.view(2)?));
         let filters = (args.view(3)?, Some(args.view(5)?));
         let (shape, sums) = conv.sums(input, filters, args.optional(8)?)?;
+
         let &[scale] = args.elements::<f32>(1)? else {
             return Err(format!("expected a scalar `x_scale`, got shape {:?}", args.shape(1)?));
         };

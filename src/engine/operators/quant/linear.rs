@@ -1,4 +1,9 @@
-//! QuantizeLinear, DequantizeLinear and DynamicQuantizeLinear.
+//! The ONNX operators QuantizeLinear, DequantizeLinear and DynamicQuantizeLinear, which convert between
+//! floats and small integers.
+//!
+//! Quantizing computes `saturate(round(x / scale) + zero_point)`, and dequantizing
+//! `(q - zero_point) * scale`. The inputs 0 to 2 are the values, the scales and the optional zero points. A
+//! [`Layout`] says which scale and zero point apply to each element.
 
 use half::f16;
 use smallvec::{SmallVec, smallvec};
@@ -39,6 +44,7 @@ pub(in crate::operators) fn quantized_types(spec: &Spec<'_>) -> Result<Vec<DType
             "expected `output_dtype` to match the type of `y_zero_point`, {dtype}"
         )));
     }
+
     precision(spec)?;
     match dtype {
         DType::I8 | DType::U8 | DType::I16 | DType::U16 => Ok(vec![dtype]),
@@ -85,10 +91,12 @@ pub(in crate::operators) fn quantize(spec: &Spec<'_>) -> Result<Kernel, Refusal>
     let block = block(spec)?;
     let halves = precision(spec)?;
     let to = quantized_types(spec)?[0];
+
     Ok(Kernel::host(move |args| {
         let layout = layout(args, at, block)?;
         let values = to_f32(args.view(0)?)?;
         let scales = nearest::<f32>(args.view(1)?)?;
+
         let values = quotients(values, &scales, layout, halves);
         let data = match to {
             DType::I8 => Data::I8(saturated(values, args.optional(2)?, layout)),
@@ -100,7 +108,8 @@ pub(in crate::operators) fn quantize(spec: &Spec<'_>) -> Result<Kernel, Refusal>
     }))
 }
 
-/// Divides each value by its scale and rounds to the nearest integer, ties to even.
+/// Divides each value by its scale, in `f16` if `halves` is set, and rounds to the nearest integer, ties to
+/// even.
 fn quotients(mut values: Vec<f32>, scales: &[f32], layout: Layout, halves: bool) -> Vec<f32> {
     let half = |value: f32| f16::from_f32(value).to_f32();
     for (element, value) in values.iter_mut().enumerate() {
@@ -111,6 +120,7 @@ fn quotients(mut values: Vec<f32>, scales: &[f32], layout: Layout, halves: bool)
     values
 }
 
+/// Adds each value's zero point, saturating at the bounds of the type.
 fn saturated<T: Quantized>(values: Vec<f32>, zeros: Option<&[T]>, layout: Layout) -> Vec<T> {
     let zero = |element: usize| zeros.map_or(0.0, |zeros| zeros[layout.of(element)].to_f64());
     let values = values.into_iter().enumerate();
@@ -128,6 +138,7 @@ pub(in crate::operators) fn float_types(spec: &Spec<'_>) -> Result<Vec<DType>, R
     if !matches!(dtype, DType::I8 | DType::U8 | DType::I16 | DType::U16 | DType::I32) {
         return Err(Refusal::unsupported(format!("`x` of type {dtype}")));
     }
+
     match (scale, asked) {
         (DType::F32, None | Some(DType::F32)) | (DType::F16, Some(DType::F32)) => Ok(vec![DType::F32]),
         (scale, None) => Err(Refusal::invalid(format!("expected `x_scale` of type f16 or f32, got {scale}"))),
@@ -176,6 +187,7 @@ pub(in crate::operators) fn dynamic(_: &Spec<'_>) -> Result<Kernel, Refusal> {
         let (low, high) = range(values);
         let scale = if low == high { 1.0 } else { (high - low) / 255.0 };
         let zero = u8::saturated(f64::from((0.0 - low / scale).round_ties_even()));
+
         let outputs: SmallVec<[Tensor; 2]> = smallvec![
             Tensor { shape, data: Data::U8(bytes(values, scale, zero)) },
             Tensor::f32([], vec![scale]),
@@ -200,6 +212,7 @@ fn range(values: &[f32]) -> (f32, f32) {
         }
         (lows, highs)
     });
+
     let extremes = lows.iter().chain(&highs).chain(rest);
     extremes.fold((0.0, 0.0), |(low, high), &value| (value.min(low), value.max(high)))
 }

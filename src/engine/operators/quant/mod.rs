@@ -1,5 +1,8 @@
-//! The quantization operators, which represent floats as integers with a scale and a zero point. Products use
-//! integer arithmetic.
+//! The ONNX quantization operators, which represent a float as an integer `q` that stands for
+//! `(q - zero_point) * scale`.
+//!
+//! `linear` converts between the two forms. `conv` and `product` convolve and multiply quantized tensors,
+//! with integer arithmetic.
 
 pub(super) mod centred;
 pub(super) mod conv;

@@ -1,5 +1,9 @@
 //! Exact matrix multiplication of centred 8-bit integers, by weights that are packed into column panels.
 //!
+//! It computes `[rows, inner] * [inner, columns]` for MatMulInteger and QLinearMatMul. A *centred* value has
+//! had its zero point subtracted, so it needs 9 bits. A *panel* is a strip of adjacent columns that is stored
+//! contiguously, and whose sums stay in registers while its weights stream by.
+//!
 //! The kernel is that of [`panel`](crate::operators::panel), on pairs of 16-bit integers: one x86 instruction
 //! multiplies two adjacent pairs and adds the products in 32 bits. Its counterpart for bytes would be faster,
 //! but saturates at 16 bits.
@@ -11,7 +15,7 @@ use pulp::x86::{V3, V4};
 
 use crate::{budget, plan::Reason, prefetch::Prefetch};
 
-/// Columns of a panel.
+/// The number of columns in a panel.
 const WIDTH: usize = 32;
 
 /// Two neighbours along the inner axis.
@@ -50,6 +54,7 @@ impl Pairs {
 
     /// `out = rows * weights`, for any number of rows. The sums wrap at 32 bits.
     pub(super) fn multiply(&self, rows: &[i16], out: &mut [i32]) {
+        // `V4` is AVX-512, and `V3` is AVX2.
         #[cfg(target_arch = "x86_64")]
         if let Some(simd) = V4::try_new() {
             return simd.vectorize(
@@ -72,10 +77,12 @@ impl Pairs {
         let count = out.len() / columns;
         let depth = inner.div_ceil(2);
         let passes = count / ROWS;
+
         for (number, panel) in self.lines.chunks_exact(depth).enumerate() {
             let next = self.lines[(number + 1) * depth..].get(..depth).unwrap_or_default();
             for pass in 0..passes {
-                let (rows, out) = (&rows[pass * ROWS * inner..], &mut out[pass * ROWS * columns..]);
+                let rows = &rows[pass * ROWS * inner..];
+                let out = &mut out[pass * ROWS * columns..];
                 let prefetch = Prefetch::share(next, pass, passes);
                 self.tile::<M, ROWS>(simd, rows, (number, panel), out, |index| prefetch.step(index));
             }
@@ -92,7 +99,7 @@ impl Pairs {
     }
 
     /// Multiplies the first `ROWS` rows by the panel with this `number`. `step` is called with the index of
-    /// each step.
+    /// each line of the panel, so that the caller can prefetch.
     #[inline(always)]
     fn tile<M: MultiplyAdd, const ROWS: usize>(
         &self,
@@ -108,6 +115,7 @@ impl Pairs {
         for (row, pairs) in pairs.iter_mut().enumerate() {
             *pairs = &rows[row * self.inner..].as_chunks::<2>().0[..lines.len()];
         }
+
         let mut sums = [M::Sums::zeroed(); ROWS];
         for (index, line) in lines.iter().enumerate() {
             step(index);
@@ -115,7 +123,9 @@ impl Pairs {
                 *sums = simd.add(*sums, pairs[index], line);
             }
         }
+
         for (row, mut sums) in sums.into_iter().enumerate() {
+            // If `inner` is odd, the last value of the row is paired with zero.
             if let [line] = odd {
                 sums = simd.add(sums, [rows[(row + 1) * self.inner - 1], 0], line);
             }
@@ -163,7 +173,7 @@ macro_rules! multiply_add {
 
             #[inline(always)]
             fn add(self, mut sums: Self::Sums, pair: Pair, line: &Line) -> Self::Sums {
-                let pair: _ = cast(self.$splat(cast(pair)));
+                let pair = cast(self.$splat(cast(pair)));
                 let line: Self::Sums = cast(*line);
                 for (sum, weights) in sums.iter_mut().zip(line) {
                     *sum = self.$add(*sum, self.$products(pair, cast(weights)));
@@ -191,15 +201,18 @@ mod tests {
     #[test]
     fn every_instruction_set_gives_the_exact_product() {
         for [rows, inner, columns] in [[1, 1, 1], [3, 2, 32], [8, 7, 33], [19, 40, 70]] {
-            let (left, right) = (centred(rows * inner, 170), centred(inner * columns, 102));
+            let left = centred(rows * inner, 170);
+            let right = centred(inner * columns, 102);
             let sum = |at: usize| {
-                let (row, column) = (&left[at / columns * inner..][..inner], &right[at % columns..]);
+                let row = &left[at / columns * inner..][..inner];
+                let column = &right[at % columns..];
                 row.iter()
                     .zip(column.iter().step_by(columns))
                     .map(|(a, b)| i32::from(*a) * i32::from(*b))
                     .sum()
             };
             let expected: Vec<i32> = (0..rows * columns).map(sum).collect();
+
             let mut pairs = Pairs::zeros([inner, columns]).unwrap();
             pairs.fill(&right);
             let check = |multiply: &dyn Fn(&mut [i32])| {

@@ -1,4 +1,8 @@
-//! MatMulInteger and QLinearMatMul: products of 8-bit matrices. A constant right factor is packed at load.
+//! The ONNX operators MatMulInteger and QLinearMatMul: products of 8-bit matrices.
+//!
+//! Both subtract the zero points from the factors ("centre" them) and multiply with [`Pairs`]. MatMulInteger
+//! returns the `i32` sums; QLinearMatMul scales them back to 8 bits. A constant right factor is centred and
+//! packed once, at load.
 
 use std::sync::Arc;
 
@@ -19,6 +23,7 @@ use super::{
 /// An 8-bit tensor and its zero points.
 type Factor<'a> = (TensorView<'a>, Option<TensorView<'a>>);
 
+/// MatMulInteger. Its inputs are the two factors, and optionally their zero points.
 pub(in crate::operators) fn matmul(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let product = Product::new(spec, 1, 3);
     Ok(Kernel::host(move |args| {
@@ -28,12 +33,16 @@ pub(in crate::operators) fn matmul(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
+/// QLinearMatMul. Its inputs are the two factors, each followed by its scale and zero point, and then the
+/// scale and zero point of the output.
 pub(in crate::operators) fn quantized_matmul(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let product = Product::new(spec, 3, 5);
     Ok(Kernel::host(move |args| {
         let left = (args.view(0)?, Some(args.view(2)?));
         let right = (args.view(3)?, Some(args.view(5)?));
         let (shape, sums) = product.sums(left, right)?;
+
+        // The scale of a sum is that of its row in the left factor times that of its column in the right one.
         let of_left = of_rows(&args.shape(1)?);
         let of_right = args.shape(4)?;
         let wide = broadcast(&of_left, &of_right)?;
@@ -41,6 +50,7 @@ pub(in crate::operators) fn quantized_matmul(spec: &Spec<'_>) -> Result<Kernel, 
         let right = (&of_right[..], args.elements(4)?);
         elements(&wide, product.limit)?;
         let scales = zip(left, right, &wide, |left, right| left * right);
+
         requantized(args, shape, &sums, (&wide, scales))
     }))
 }
@@ -54,6 +64,7 @@ fn of_rows(shape: &[usize]) -> Dims {
 }
 
 struct Product {
+    /// The most elements that the output may have.
     limit: usize,
     /// The right factor, if it is a constant matrix and there is memory for it.
     packed: Option<Arc<Pairs>>,
@@ -83,12 +94,15 @@ impl Product {
         let shape = factors.product();
         let count = elements(&shape, self.limit)?;
         budget::products(count, factors.inner)?;
+
         let rows = centred(left, zeros, &of_rows(zeros.map_or(&[], |zeros| zeros.shape())))?;
         let mut sums = vec![0; count];
         if let Some(packed) = &self.packed {
             packed.multiply(&rows, &mut sums);
             return Ok((shape, sums));
         }
+
+        // The right factor was not packed at load, so each of its matrices is packed now.
         let weights = of_columns(right)?;
         if count > 0 && factors.inner > 0 {
             let mut pairs = Pairs::zeros(factors.right())?;

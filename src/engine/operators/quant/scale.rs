@@ -1,23 +1,19 @@
 //! Maps each element of a quantized tensor to its scale and zero point.
+//!
+//! ONNX's QuantizeLinear and DequantizeLinear take a tensor of scales, and one of zero points with the same
+//! shape. That shape says how many elements share a scale.
 
 use super::super::{super::plan::Reason, axis};
 
 /// The quantization granularity: per tensor, per axis or blocked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Layout {
+    /// One scale for the whole tensor.
     Whole,
     /// One scale per index of an axis of size `along` and stride `after`.
-    Axis {
-        along: usize,
-        after: usize,
-    },
+    Axis { along: usize, after: usize },
     /// The axis is divided into `blocks` blocks of `size` indices that share a scale.
-    Blocks {
-        along: usize,
-        after: usize,
-        blocks: usize,
-        size: usize,
-    },
+    Blocks { along: usize, after: usize, blocks: usize, size: usize },
 }
 
 impl Layout {
@@ -26,6 +22,7 @@ impl Layout {
         if scales.is_empty() || *scales == [1] {
             return Ok(Layout::Whole);
         }
+
         let misfit = || {
             format!(
                 "a scale of shape {scales:?} is incompatible with `x` of shape {shape:?}, \
@@ -38,6 +35,8 @@ impl Layout {
         if block == 0 {
             return if *scales == [along] { Ok(Layout::Axis { along, after }) } else { Err(misfit()) };
         }
+
+        // Blocked scales have the shape of the tensor, but with one entry per block along the axis.
         let blocks = along.div_ceil(block);
         let mut expected = shape.to_vec();
         expected[at] = blocks;
@@ -47,7 +46,7 @@ impl Layout {
         Ok(Layout::Blocks { along, after, blocks, size: block })
     }
 
-    /// The index of an element's scale.
+    /// The index of the scale of the element at this flat offset.
     pub(super) fn of(&self, element: usize) -> usize {
         match *self {
             Layout::Whole => 0,

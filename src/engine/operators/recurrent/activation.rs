@@ -1,10 +1,13 @@
-//! The activation functions of RNN, GRU and LSTM.
+//! The activation functions of the ONNX operators RNN, GRU and LSTM, which a node names in its attribute
+//! `activations`.
+//!
+//! Tanh, Sigmoid and Relu are computed on whole SIMD vectors, and the others lane by lane.
 
 use pulp::{Simd, bytemuck};
 
 use super::super::{Refusal, Spec, float::Float, panel::Packed};
 
-/// A function with its parameters.
+/// A function with its parameters: alpha, and then beta if it has one.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Function {
     Relu,
@@ -36,6 +39,7 @@ impl Function {
                 names.len()
             )));
         }
+
         let mut alphas = spec.floats("activation_alpha")?.unwrap_or_default().iter().copied().map(f64::from);
         let mut betas = spec.floats("activation_beta")?.unwrap_or_default().iter().copied().map(f64::from);
         // A function consumes the next alpha or beta only if it has such a parameter.
@@ -57,6 +61,7 @@ impl Function {
                 _ => return None,
             })
         };
+
         let unknown = || {
             Refusal::unsupported(format!(
                 "`activations` {names:?}: one is unknown, or lacks its \
@@ -66,6 +71,7 @@ impl Function {
         names.iter().map(function).collect::<Option<_>>().ok_or_else(unknown)
     }
 
+    /// Applies the function to each lane of a vector.
     #[inline(always)]
     pub(super) fn of<S: Simd, T: Packed>(self, simd: S, value: T::Register<S>) -> T::Register<S> {
         match self {
@@ -87,7 +93,9 @@ impl Function {
         let each = |values: &mut [T], function: &dyn Fn(T) -> T| {
             values.iter_mut().for_each(|value| *value = function(*value));
         };
+
         match self {
+            // `Function::of` handles these itself.
             Function::Tanh | Function::Sigmoid | Function::Relu => {}
             Function::Softsign => each(values, &|x| x / (T::one() + x.abs())),
             Function::Softplus => each(values, &|x| x.max(T::zero()) + (-x.abs()).exp().ln_1p()),

@@ -1,5 +1,8 @@
-//! The cell equations of RNN, GRU and LSTM: from gate pre-activations to the next state, one vector of cells
-//! at a time.
+//! The cell equations of the ONNX operators RNN, GRU and LSTM: from gate pre-activations to the next state,
+//! one SIMD vector of cells at a time.
+//!
+//! A *cell* is one unit of the hidden state. A gate's *pre-activation*, or sum, is
+//! `W * input + R * state + bias`. An LSTM may add a *peephole* term, which is a weight times the cell state.
 
 use pulp::Simd;
 
@@ -33,7 +36,8 @@ impl Kind {
         }
     }
 
-    /// The default activations.
+    /// The default activations. Number 0 is for the gates, 1 for the candidate state, and 2 for an LSTM's
+    /// cell state on its way to the output.
     pub(super) fn functions(self) -> &'static [Function] {
         match self {
             Kind::Rnn => &[Function::Tanh],
@@ -51,6 +55,7 @@ pub(super) struct Functions<'f> {
 }
 
 impl Functions<'_> {
+    /// Clips `value`, and applies the activation with index `number`.
     #[inline(always)]
     pub(super) fn of<S: Simd, T: Packed>(
         &self,

@@ -1,4 +1,9 @@
-//! The gate pre-activations of RNN, GRU and LSTM, computed for one vector of cells at a time.
+//! The gate pre-activations of RNN, GRU and LSTM, `W * input + R * state + bias`, which are called *sums*
+//! here.
+//!
+//! A *cell* is one unit of the hidden state, and a *panel* is the cells that fill one SIMD vector, with their
+//! weights. The sums are computed for one panel and several batch rows at a time, so that they stay in
+//! registers and each weight is loaded once for those rows.
 
 use std::ops::Range;
 
@@ -13,9 +18,11 @@ pub(super) const SLOTS: usize = 4;
 /// Packed weights and biases. A vector holds adjacent cells, and all gates of those cells are consecutive, so
 /// one pass over a row yields everything that their next state needs.
 pub(super) struct Gates<T> {
+    /// The number of gates.
     count: usize,
     /// Columns of the input.
     pub(super) columns: usize,
+    /// The number of cells.
     hidden: usize,
     pub(super) lanes: usize,
     /// The number of vectors that the cells occupy.
@@ -23,7 +30,9 @@ pub(super) struct Gates<T> {
     bias: Vec<T>,
     /// The bias of the last gate's recurrent term, if that is summed separately from its input term.
     apart: Option<Vec<T>>,
+    /// The packed `W`.
     input: AVec<T>,
+    /// The packed `R`.
     state: AVec<T>,
 }
 
@@ -88,6 +97,7 @@ impl<T: Packed> Gates<T> {
         }
     }
 
+    /// Computes the sums of panel `number`, with as many rows at a time as suit the gates and the registers.
     #[inline(always)]
     fn panel<S: Simd, const COUNT: usize>(
         &self,
@@ -107,6 +117,7 @@ impl<T: Packed> Gates<T> {
         }
     }
 
+    /// Computes the sums of panel `number` for `ROWS` rows at a time, and for the remaining rows one by one.
     #[inline(always)]
     fn several<S: Simd, const COUNT: usize, const ROWS: usize>(
         &self,
@@ -126,6 +137,7 @@ impl<T: Packed> Gates<T> {
         }
     }
 
+    /// Computes the `COUNT` sums of panel `number` for exactly `ROWS` rows.
     #[inline(always)]
     fn tile<'s, S: Simd, const COUNT: usize, const ROWS: usize, const CHAINS: usize>(
         &'s self,
@@ -141,21 +153,26 @@ impl<T: Packed> Gates<T> {
         };
         let of_input = registers(&self.input, self.columns);
         let of_state = registers(&self.state, self.hidden);
+
         let mut inputs = [&[][..]; ROWS];
         let mut states = [&[][..]; ROWS];
         for ((input, state), row) in inputs.iter_mut().zip(&mut states).zip(rows) {
             *input = &read.input[row.input..][..self.columns];
             *state = &read.states[row.position * self.panels * self.lanes..][..self.hidden];
         }
+
         let mut sums = [registers(&self.bias, 1)[0]; ROWS];
         accumulate::<S, T, ROWS, COUNT, CHAINS>(simd, inputs, of_input, &mut sums, |_| {});
         if let Some(apart) = &self.apart {
+            // A GRU with `linear_before_reset` needs the two terms of its last gate separately. Move the
+            // input term to the spare slot, and start the recurrent term from its own bias.
             let bias = T::registers::<S>(&apart[number * self.lanes..][..self.lanes])[0];
             for (sums, out) in sums.iter_mut().zip(out.iter_mut()) {
                 out[COUNT] = std::mem::replace(&mut sums[COUNT - 1], bias);
             }
         }
         accumulate::<S, T, ROWS, COUNT, CHAINS>(simd, states, of_state, &mut sums, |_| {});
+
         for (sums, out) in sums.iter().zip(out) {
             out[..COUNT].copy_from_slice(sums);
         }

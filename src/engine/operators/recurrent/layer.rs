@@ -1,4 +1,10 @@
-//! The kernel of RNN, GRU and LSTM: runs a layer over whole sequences, in one direction or both.
+//! The kernel of the ONNX operators RNN, GRU and LSTM: runs a layer over whole sequences, in one direction or
+//! both.
+//!
+//! This file reads the attributes and the inputs, and a [`Walk`] runs each direction through the time steps.
+//! The inputs 0 to 7 are `X`, the weights `W` and `R`, the bias `B`, `sequence_lens`, the initial hidden and
+//! cell states, and the peephole weights. The outputs are the hidden states of all steps, and the last hidden
+//! and cell states.
 
 use smallvec::{SmallVec, smallvec};
 
@@ -27,6 +33,7 @@ struct Layer {
     batch_first: bool,
     functions: Vec<Function>,
     clip: Option<f64>,
+    /// The most elements that a tensor may have.
     limit: usize,
     /// Whether the output `Y`, the hidden states of all steps, is used.
     gives_all: bool,
@@ -48,12 +55,14 @@ pub(in crate::operators) fn layer(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
             )));
         }
     };
+
     // ONNX clips the inputs of all activations, but ONNX Runtime does not clip the cell state.
     if matches!(kind, Kind::Lstm { .. }) && spec.has_attribute("clip") {
         return Err(Refusal::unsupported(
             "attribute `clip`: ONNX and ONNX Runtime differ on clipping the cell state",
         ));
     }
+
     let layer = Layer {
         kind,
         directions,
@@ -70,6 +79,7 @@ pub(in crate::operators) fn layer(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }
 }
 
+/// Packs the weights now if they are constant, and otherwise in every call.
 fn kernel<T: Packed>(spec: &Spec<'_>, layer: Layer) -> Result<Kernel, Refusal> {
     let packed = Weights::<T>::constant(spec, layer.kind, layer.directions).map_err(Refusal::Invalid)?;
     Ok(Kernel::host_many(move |args| match &packed {
@@ -87,12 +97,14 @@ impl Layer {
         let gates = self.kind.gates();
         let sizes = (self.directions, weights.hidden);
         let shapes = Shapes::new(args, (weights.columns, gates), sizes, self.batch_first, self.limit)?;
+
         let mut output = self.gives_all.then(|| vec![T::zero(); shapes.output().iter().product()]);
         let mut state = initial(args, 5, &shapes)?;
         let mut cell = initial(args, 6, &shapes)?;
         let input = args.elements(0)?;
         let lengths = lengths(args, &shapes)?;
         let peepholes = args.optional::<T>(7)?;
+
         let functions = self.functions.chunks_exact(self.kind.functions().len());
         for (number, (direction, list)) in weights.directions.iter().zip(functions).enumerate() {
             let walk = Walk {
@@ -111,12 +123,13 @@ impl Layer {
             };
             weights.arch.dispatch(walk);
         }
-        let of = |data| Tensor { shape: shapes.state(), data: T::data(data) };
+
+        let state_tensor = |data| Tensor { shape: shapes.state(), data: T::data(data) };
         let output = match output {
             Some(output) => Tensor { shape: shapes.output(), data: T::data(output) },
             None => Tensor { shape: vec![0], data: T::data(Vec::new()) },
         };
-        Ok(smallvec![output, of(state), of(cell)])
+        Ok(smallvec![output, state_tensor(state), state_tensor(cell)])
     }
 }
 

@@ -1,4 +1,8 @@
-//! The recurrent layers RNN, GRU and LSTM.
+//! The ONNX recurrent layers RNN, GRU and LSTM.
+//!
+//! `layer` builds the kernel, with the `weights` packed for SIMD. `walk` runs one direction through the time
+//! steps. In each step, `gates` multiplies the input and the state by the weights, and `cell` computes the
+//! next state from the results.
 
 mod activation;
 mod cell;
@@ -18,8 +22,10 @@ pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     if !dtype.is_float() {
         return Err(Refusal::invalid(format!("expected a floating-point `X`, got {dtype}")));
     }
+
     for input in (1..spec.inputs()).filter(|&input| spec.has(input)) {
-        let (given, expected) = (spec.dtype(input)?, if input == 4 { DType::I32 } else { dtype });
+        let given = spec.dtype(input)?;
+        let expected = if input == 4 { DType::I32 } else { dtype };
         if given != expected {
             return Err(Refusal::invalid(format!(
                 "expected input {input} to have type {expected}, got {given}"

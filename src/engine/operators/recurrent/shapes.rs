@@ -1,4 +1,8 @@
-//! The shapes and row indices of one call of RNN, GRU or LSTM.
+//! The shapes and row indices of one call of the ONNX operator RNN, GRU or LSTM.
+//!
+//! The attribute `layout` chooses between two orders of the axes, and [`Shapes`] hides the difference. `X` is
+//! the input, `Y` holds the hidden states of all steps, and `Y_h` and `Y_c` are the last hidden and cell
+//! states. A *row* of a tensor is a vector along its last axis.
 
 use super::super::{
     super::{
@@ -39,6 +43,8 @@ impl Shapes {
             }
         };
         let shapes = Shapes { steps, batch, directions, hidden, batch_first };
+
+        // The optional inputs 4 to 7 are `sequence_lens`, the two initial states, and the peephole weights.
         let fits = |index: usize, expected: &[usize]| match args.has(index) {
             true if args.shape(index)?[..] != *expected => Err(format!(
                 "expected input {index} to have shape {expected:?}, got {:?}",
@@ -50,6 +56,7 @@ impl Shapes {
         fits(5, &shapes.state())?;
         fits(6, &shapes.state())?;
         fits(7, &[directions, 3 * hidden])?;
+
         let sums = elements(&[steps, batch, gates, hidden], limit)?;
         budget::products(sums.saturating_mul(directions), columns.saturating_add(hidden))?;
         elements(&shapes.output(), limit)?;

@@ -1,4 +1,9 @@
 //! Runs one direction of RNN, GRU or LSTM through all time steps.
+//!
+//! The sequences of a batch (*rows*) are independent, so a block of them runs through all steps before the
+//! next block starts. In each step, [`Gates`] computes the *sums*, the gates' values before activation, and
+//! the cell equations turn them into the next states. Both work on *panels*: the cells, or units of the
+//! state, that fill one SIMD vector.
 
 use std::ops::Range;
 
@@ -32,6 +37,7 @@ pub(super) struct Walk<'a, T> {
     pub(super) input: &'a [T],
     /// The output `Y`, if it is used.
     pub(super) output: Option<&'a mut [T]>,
+    /// The hidden states and an LSTM's cell states: the initial ones before the walk, the last ones after it.
     pub(super) state: &'a mut [T],
     pub(super) cell: &'a mut [T],
 }
@@ -57,6 +63,7 @@ impl<T: Packed> WithSimd for Walk<'_, T> {
         let mut states = States { now: zeros(), next: zeros(), cell: zeros(), reset: zeros() };
         let mut sums = vec![[T::splat(simd, T::zero()); SLOTS]; (batch * panels).min(BLOCK)];
         let mut rows = Vec::with_capacity(batch.min(BLOCK));
+
         for first in (0..batch).step_by(BLOCK) {
             let lengths = &self.lengths[first..batch.min(first + BLOCK)];
             let positions = |row: usize| self.shapes.state_row(self.number, first + row) * hidden;
@@ -64,7 +71,9 @@ impl<T: Packed> WithSimd for Walk<'_, T> {
                 states.now[row * stride..][..hidden].copy_from_slice(&self.state[positions(row)..][..hidden]);
                 states.cell[row * stride..][..hidden].copy_from_slice(&self.cell[positions(row)..][..hidden]);
             }
+
             for step in 0..lengths.iter().copied().max().unwrap_or(0) {
+                // Only the sequences that have not ended take part. In reverse, each starts at its own end.
                 let at = |row: usize| if self.reversed { lengths[row] - 1 - step } else { step };
                 rows.clear();
                 for (position, _) in lengths.iter().enumerate().filter(|&(_, &length)| step < length) {
@@ -73,6 +82,7 @@ impl<T: Packed> WithSimd for Walk<'_, T> {
                     rows.push(Row { position, input });
                 }
                 self.step(simd, &rows, &mut states, &mut sums);
+
                 for row in &rows {
                     let next = &states.next[row.position * stride..][..hidden];
                     states.now[row.position * stride..][..hidden].copy_from_slice(next);
@@ -83,6 +93,7 @@ impl<T: Packed> WithSimd for Walk<'_, T> {
                     }
                 }
             }
+
             for row in 0..lengths.len() {
                 self.state[positions(row)..][..hidden].copy_from_slice(&states.now[row * stride..][..hidden]);
                 self.cell[positions(row)..][..hidden].copy_from_slice(&states.cell[row * stride..][..hidden]);
@@ -106,8 +117,11 @@ impl<T: Packed> Walk<'_, T> {
         // overlap.
         let together = sums.len() / rows.len().max(1);
         for first in (0..panels).step_by(together) {
-            self.open(simd, first..panels.min(first + together), rows, states, sums);
+            self.evaluate_gates(simd, first..panels.min(first + together), rows, states, sums);
         }
+
+        // A GRU without `linear_before_reset` computes its candidates in a second pass. The first one has
+        // left the update gates in `next`.
         let Some(candidate) = &self.weights.candidate else { return };
         let States { now, next, reset, .. } = states;
         for first in (0..panels).step_by(together) {
@@ -115,7 +129,8 @@ impl<T: Packed> Walk<'_, T> {
             let read = Read { input: self.input, states: reset };
             candidate.sum::<S, 1>(simd, group.clone(), rows, read, sums);
             for (at, sums) in self.positions(group, rows).zip(&*sums) {
-                let (now, update) = (load::<S, T>(now, at), load::<S, T>(next, at));
+                let now = load::<S, T>(now, at);
+                let update = load::<S, T>(next, at);
                 store(gru::<S, T>(simd, now, update, self.of(simd, 1, sums[0])), &mut next[at..]);
             }
         }
@@ -125,7 +140,7 @@ impl<T: Packed> Walk<'_, T> {
     /// needs all reset gates before any candidate, so it only writes `reset`, and stores its update gates in
     /// `next`.
     #[inline(always)]
-    fn open<S: Simd>(
+    fn evaluate_gates<S: Simd>(
         &self,
         simd: S,
         group: Range<usize>,
@@ -134,9 +149,10 @@ impl<T: Packed> Walk<'_, T> {
         sums: &mut [[T::Register<S>; SLOTS]],
     ) {
         let gates = &self.weights.gates;
-        let States { now, next, cell, reset: left } = states;
+        let States { now, next, cell, reset: reset_states } = states;
         let read = Read { input: self.input, states: now };
         let positions = self.positions(group.clone(), rows);
+
         match self.kind {
             Kind::Rnn => {
                 gates.sum::<S, 1>(simd, group, rows, read, sums);
@@ -147,14 +163,14 @@ impl<T: Packed> Walk<'_, T> {
             Kind::Lstm { coupled } => {
                 gates.sum::<S, 4>(simd, group, rows, read, sums);
                 for (at, sums) in positions.clone().zip(&mut *sums) {
-                    let look = |gate| self.look::<S>(gate, at);
+                    let peephole = |gate| self.peephole::<S>(gate, at);
                     let cell = load::<S, T>(cell, at);
-                    lstm_gates::<S, T>(simd, self.functions, coupled, sums, [look(0), look(2)], cell);
+                    lstm_gates::<S, T>(simd, self.functions, coupled, sums, [peephole(0), peephole(2)], cell);
                 }
                 for (at, sums) in positions.zip(&*sums) {
                     let mut of_cell = load::<S, T>(cell, at);
-                    let look = self.look::<S>(1, at);
-                    let state = lstm_state::<S, T>(simd, self.functions, *sums, look, &mut of_cell);
+                    let peephole = self.peephole::<S>(1, at);
+                    let state = lstm_state::<S, T>(simd, self.functions, *sums, peephole, &mut of_cell);
                     store(of_cell, &mut cell[at..]);
                     store(state, &mut next[at..]);
                 }
@@ -163,7 +179,8 @@ impl<T: Packed> Walk<'_, T> {
                 gates.sum::<S, 3>(simd, group, rows, read, sums);
                 for (at, &[update, reset, of_state, of_input]) in positions.zip(&*sums) {
                     let candidate = T::fused(simd, self.of(simd, 0, reset), of_state, of_input);
-                    let (update, candidate) = (self.of(simd, 0, update), self.of(simd, 1, candidate));
+                    let update = self.of(simd, 0, update);
+                    let candidate = self.of(simd, 1, candidate);
                     store(gru::<S, T>(simd, load::<S, T>(now, at), update, candidate), &mut next[at..]);
                 }
             }
@@ -171,7 +188,7 @@ impl<T: Packed> Walk<'_, T> {
                 gates.sum::<S, 2>(simd, group, rows, read, sums);
                 for (at, &[update, reset, ..]) in positions.zip(&*sums) {
                     let reset = T::product(simd, self.of(simd, 0, reset), load::<S, T>(now, at));
-                    store(reset, &mut left[at..]);
+                    store(reset, &mut reset_states[at..]);
                     store(self.of(simd, 0, update), &mut next[at..]);
                 }
             }
@@ -187,7 +204,7 @@ impl<T: Packed> Walk<'_, T> {
 
     /// A gate's peephole weights for the cells at offset `at`, if there are any.
     #[inline(always)]
-    fn look<S: Simd>(&self, gate: usize, at: usize) -> Option<T::Register<S>> {
+    fn peephole<S: Simd>(&self, gate: usize, at: usize) -> Option<T::Register<S>> {
         let stride = self.weights.gates.panels * self.weights.gates.lanes;
         self.peepholes.as_ref().map(|weights| load::<S, T>(weights, gate * stride + at % stride))
     }

@@ -1,5 +1,9 @@
 //! The weights of RNN, GRU and LSTM, packed once for all steps: at load if they are constant, else once per
 //! call.
+//!
+//! ONNX gives them as the inputs 1 to 3: `W` multiplies the input, `R` multiplies the hidden state, and `B`
+//! holds the biases of both. This file checks their shapes and splits them by direction. [`Gates`] lays them
+//! out for SIMD.
 
 use pulp::Arch;
 
@@ -66,6 +70,7 @@ impl<T: Packed> Weights<T> {
                  gates, got shapes {w:?}, {r:?} and {b}"
             )
         };
+
         let (&[_, _, columns], &[_, _, hidden]) = (input.shape(), state.shape()) else {
             return Err(misfit());
         };
@@ -76,9 +81,11 @@ impl<T: Packed> Weights<T> {
         let (Some(input), Some(state), true) = (T::of(input), T::of(state), fit) else {
             return Err(misfit());
         };
+
         // The cells are padded to whole vectors.
         let cells = directions * gates * hidden.next_multiple_of(MAX_LANES);
         budget::hold(cells.saturating_mul(columns + hidden).saturating_mul(size_of::<T>()))?;
+
         let zeros;
         let bias = match bias {
             Some(bias) => T::of(bias).ok_or_else(misfit)?,
@@ -87,6 +94,7 @@ impl<T: Packed> Weights<T> {
                 &zeros
             }
         };
+
         let of = |direction: usize| {
             let part = |size: usize| direction * size..(direction + 1) * size;
             let input = &input[part(width * columns)];
@@ -105,6 +113,8 @@ impl<T: Packed> Direction<T> {
         let Kind::Gru { linear_before_reset } = kind else {
             return Direction { gates: Gates::new(input, state, &both, None, hidden), candidate: None };
         };
+
+        // A GRU's gates are update, reset and candidate. The rows of the candidate begin at `last`.
         let last = 2 * hidden;
         if linear_before_reset {
             // The reset gate multiplies the recurrent term and its bias, so these are summed separately.
@@ -112,6 +122,8 @@ impl<T: Packed> Direction<T> {
             let apart = Some(&of_state[last..]);
             return Direction { gates: Gates::new(input, state, &bias, apart, hidden), candidate: None };
         }
+
+        // The candidate reads the state after the reset gate is applied, so it needs a pass of its own.
         let (input, input_of_last) = input.split_at(input.len() / 3 * 2);
         let (state, state_of_last) = state.split_at(last * hidden);
         Direction {

@@ -1,4 +1,9 @@
-//! Resize on burn.
+//! The ONNX operator Resize on the tensor library burn.
+//!
+//! Nearest-neighbour resizing is a selection of indices along each axis, which are computed on the host.
+//! Linear and cubic modes use burn's interpolation, where that agrees with ONNX. All other cases are left to
+//! the engine's native kernel: by `None` at load time, or by [`Fault::Unsupported`] if they depend on the
+//! shapes.
 
 use super::{Coordinates, Filter, Mode, Source, resize};
 use crate::{
@@ -14,7 +19,9 @@ use crate::{
 pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Built {
     let resize = resize(spec)?;
     let sizes = Source::new(spec)?;
+
     let is_supported = match resize.mode {
+        // A selection cannot produce the extrapolation value for coordinates that leave the input.
         Mode::Nearest(_) => !resize.coordinates.leave(),
         Mode::Mean(Filter { cubic, antialias, exclude }) => {
             use Coordinates::{AlignCorners, HalfPixel, PytorchHalfPixel};
@@ -25,12 +32,14 @@ pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Built {
     if !is_supported {
         return Ok(None);
     }
+
     on_burn::kernel(move |operands| {
         let x = operands.get(0)?;
         let lengths =
             sizes.read(operands.on_host(1..)?)?.lengths(x.shape(), resize.axes.as_deref(), resize.policy)?;
         let shape: Vec<usize> = lengths.iter().map(|length| length.new).collect();
         bounded(&shape, &resize.limits)?;
+
         match (resize.mode, &lengths[..]) {
             (Mode::Nearest(nearest), _) => {
                 let resized = (0..shape.len()).filter(|&at| !lengths[at].stays());

@@ -1,4 +1,8 @@
-//! Resize's mapping from output indices to input coordinates.
+//! The mapping of the ONNX operator Resize from output indices to fractional input coordinates, along one
+//! axis.
+//!
+//! Frameworks disagree on it, so ONNX has several formulas. [`Length`] holds the sizes of the axis, and
+//! `Length::before` converts a distance in the output to one in the input.
 
 use super::{super::Refusal, size::Length};
 
@@ -41,6 +45,7 @@ impl Coordinates {
         // Use the unrounded output length, as the specification's test cases do.
         let new = length.exact;
         let half_pixel = length.before(at + 0.5) - 0.5;
+
         Some(match self {
             Coordinates::HalfPixel => half_pixel,
             // Split the fraction lost by rounding the output length evenly between both ends.

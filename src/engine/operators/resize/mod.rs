@@ -1,4 +1,8 @@
-//! Resize and its predecessor Upsample: resample a tensor one axis at a time.
+//! The ONNX operator Resize and its predecessor Upsample, which resample a tensor one axis at a time.
+//!
+//! `size` computes the new length of each axis, `coordinates` maps an output index to a fractional input
+//! coordinate, and `taps` picks the input elements around it. This file reads the attributes and inputs,
+//! which differ between opsets, and runs those steps.
 
 pub(super) mod burn;
 mod coordinates;
@@ -31,6 +35,7 @@ enum Mode {
     Mean(Filter),
 }
 
+/// The attributes of a node.
 struct Resize {
     mode: Mode,
     coordinates: Coordinates,
@@ -48,6 +53,7 @@ pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let dtype = spec.dtype(0)?;
     let resize = resize(spec)?;
     match (resize.mode, dtype) {
+        // Copying the nearest element works for any type, unless it may have to extrapolate.
         (Mode::Nearest(_), dtype) if !resize.coordinates.leave() => Ok(vec![dtype]),
         (_, dtype) if dtype.is_float() => Ok(vec![dtype]),
         (_, DType::Str) => Err(Refusal::invalid("cannot interpolate or extrapolate an `X` of type str")),
@@ -58,6 +64,7 @@ pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
 fn resize(spec: &Spec<'_>) -> Result<Resize, Refusal> {
     let limits = *spec.limits();
     let axes = spec.ints("axes")?.map(<[i64]>::to_vec);
+
     if spec.op().name == "Upsample" || spec.version() < 11 {
         let mode = match spec.text("mode", "nearest")? {
             "nearest" => Mode::Nearest(Nearest::Simple),
@@ -71,10 +78,12 @@ fn resize(spec: &Spec<'_>) -> Result<Resize, Refusal> {
         let coordinates = Coordinates::Asymmetric;
         return Ok(Resize { mode, coordinates, policy: Policy::Stretch, axes: None, outside: 0.0, limits });
     }
+
     let coordinates = Coordinates::named(spec.text("coordinate_transformation_mode", "half_pixel")?)?;
     if coordinates.leave() && spec.has(2) && !spec.has(3) {
         return Err(Refusal::unsupported(SCALED_CROP));
     }
+
     let exclude = spec.flag("exclude_outside", false)?;
     let antialias = spec.flag("antialias", false)?;
     let mode = match spec.text("mode", "nearest")? {
@@ -93,6 +102,7 @@ fn resize(spec: &Spec<'_>) -> Result<Resize, Refusal> {
             )));
         }
     };
+
     let policy = Policy::named(spec.text("keep_aspect_ratio_policy", "stretch")?)?;
     let outside = spec.float("extrapolation_value", 0.0)?;
     Ok(Resize { mode, coordinates, policy, axes, outside, limits })
@@ -114,7 +124,9 @@ pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
 
 /// The source of the output size, which depends on the opset.
 enum Source {
+    /// The scales are attributes.
     Fixed(Vec<f32>),
+    /// The scales are the input with this index.
     Scales(usize),
     /// The inputs `roi`, `scales` and `sizes`.
     Inputs,
@@ -147,6 +159,7 @@ impl Source {
         // An empty input counts as omitted.
         let given =
             |input: usize| -> Result<bool, Reason> { Ok(args.has(input) && !args.view(input)?.is_empty()) };
+
         Ok(match self {
             Source::Fixed(scales) => Sizes::Scales(scales.clone()),
             Source::Scales(input) => Sizes::Scales(scales(*input)?),
@@ -173,6 +186,7 @@ impl Resize {
         if old.contains(&0) {
             return Err(format!("cannot resize an empty input of shape {old:?} to {shape:?}"));
         }
+
         let resized = (0..old.len()).filter(|&at| !lengths[at].stays());
         let data = match self.mode {
             Mode::Nearest(nearest) => {

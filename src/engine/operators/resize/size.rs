@@ -1,4 +1,8 @@
-//! Computes Resize's output size from `scales` or `sizes`.
+//! Computes the output size of the ONNX operator Resize, from either `scales` (a factor per axis) or `sizes`
+//! (a length per axis).
+//!
+//! The result is a [`Length`] for each axis. It keeps the unrounded length too, because output indices are
+//! mapped to input coordinates with it.
 
 use super::super::{super::plan::Reason, Refusal, axis};
 
@@ -83,6 +87,7 @@ impl Sizes {
         let all: Vec<i64> = (0..shape.len() as i64).collect();
         let axes = axes.unwrap_or(&all);
         let axes = axes.iter().map(|&at| axis(at, shape.len())).collect::<Result<Vec<_>, _>>()?;
+
         let given = match self {
             Sizes::Scales(scales) => scales.len(),
             Sizes::Sizes(sizes, _) => sizes.len(),
@@ -93,6 +98,7 @@ impl Sizes {
                 axes.len()
             ));
         }
+
         let mut lengths: Vec<Length> = shape.iter().copied().map(Length::unchanged).collect();
         match self {
             Sizes::Scales(scales) => {
@@ -129,6 +135,7 @@ fn sized(old: usize, size: i64) -> Result<Length, Reason> {
     Ok(Length { new, exact: new as f64, ..Length::unchanged(old) })
 }
 
+/// Gives all `axes` the same scale factor, if the policy asks for that.
 fn keep_ratio(lengths: &mut [Length], axes: &[usize], policy: Policy) {
     let scales = axes.iter().map(|&at| lengths[at].scale());
     let scale = match policy {
@@ -136,6 +143,7 @@ fn keep_ratio(lengths: &mut [Length], axes: &[usize], policy: Policy) {
         Policy::NotLarger => scales.fold(f64::INFINITY, f64::min),
         Policy::NotSmaller => scales.fold(0.0, f64::max),
     };
+
     for &at in axes {
         let length = &mut lengths[at];
         length.exact = scale * length.old as f64;
@@ -143,10 +151,12 @@ fn keep_ratio(lengths: &mut [Length], axes: &[usize], policy: Policy) {
     }
 }
 
+/// Sets the region of interest of each of `axes`.
 fn crop(lengths: &mut [Length], axes: &[usize], region: &[f64]) -> Result<(), Reason> {
     if region.len() != 2 * axes.len() {
         return Err(format!("expected `roi` to have {} entries, got {}", 2 * axes.len(), region.len()));
     }
+
     let (begin, end) = region.split_at(axes.len());
     for ((&at, &begin), &end) in axes.iter().zip(begin).zip(end) {
         lengths[at].region = (begin, end);

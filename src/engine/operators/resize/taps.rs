@@ -1,4 +1,8 @@
-//! Resize's interpolation taps: the input elements that contribute to an output element, and their weights.
+//! The interpolation *taps* of the ONNX operator Resize: the input elements that contribute to an output
+//! element, and their weights.
+//!
+//! Everything here works along one axis, whose input and output sizes are a [`Length`]. [`Nearest`] picks a
+//! single element, and a [`Filter`] weights several.
 
 use super::{super::Refusal, coordinates::Coordinates, size::Length};
 
@@ -72,6 +76,7 @@ impl Filter {
         if self.cubic.is_some() { 2.0 } else { 1.0 }
     }
 
+    /// The triangle function, or Keys' cubic convolution kernel.
     fn weight(self, distance: f64) -> f64 {
         let x = distance.abs();
         match self.cubic {
@@ -91,7 +96,8 @@ pub(super) struct Resampled<'l> {
 }
 
 impl Resampled<'_> {
-    /// Resamples `data` along this axis.
+    /// Resamples `data` along this axis, which is the middle one of `[before, along, after]`. An output whose
+    /// coordinate has left the input gets the value `outside`.
     pub(super) fn apply(
         &self,
         data: &[f64],
@@ -100,6 +106,7 @@ impl Resampled<'_> {
     ) -> Vec<f64> {
         let count = self.length.new;
         let scale = if self.filter.antialias { self.length.scale().min(1.0) } else { 1.0 };
+
         let mut out = vec![outside; before * count * after];
         for at in 0..count {
             let Some(source) = self.coordinates.source(at, self.length) else { continue };
@@ -122,6 +129,7 @@ fn tapped(filter: Filter, source: f64, scale: f64, size: usize) -> Vec<(usize, f
     let reach = filter.radius() / scale;
     let first = (source - reach).floor() as i64 + 1;
     let last = (source + reach).ceil() as i64 - 1;
+
     let mut taps = Vec::new();
     let mut sum = 0.0;
     for position in first..=last {
@@ -132,8 +140,12 @@ fn tapped(filter: Filter, source: f64, scale: f64, size: usize) -> Vec<(usize, f
         sum += weight;
         taps.push((clamped(position as f64, size), weight));
     }
+
+    // Dropping taps or widening the filter changes the sum of the weights, which must be 1.
     if (filter.exclude || filter.antialias) && sum != 0.0 {
-        taps.iter_mut().for_each(|(_, weight)| *weight /= sum);
+        for (_, weight) in &mut taps {
+            *weight /= sum;
+        }
     }
     taps
 }

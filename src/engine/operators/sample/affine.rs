@@ -1,4 +1,7 @@
-//! AffineGrid: applies a batch of affine transforms to the points of a regular grid.
+//! The ONNX operator AffineGrid: applies a batch of affine transforms to the points of a regular grid.
+//!
+//! `theta` holds a 2 x 3 or 3 x 4 matrix per batch entry, and the grid spans `[-1, 1]` on each axis. The
+//! output is a grid of coordinates for GridSample.
 
 use super::super::{
     super::{
@@ -35,6 +38,7 @@ pub(in crate::operators) fn grid(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         if !(2..=3).contains(&count) || maps[..] != [batch, count, count + 1] {
             return Err(format!("`theta` of shape {maps:?} is incompatible with `size` {size:?}"));
         }
+
         let shape = [&[batch], sizes, &[count]].concat();
         elements(&shape, limit)?;
         each_float!(args.dtype(0)?, F => {
@@ -51,6 +55,8 @@ fn moved<T: Float>(maps: &[T], sizes: &[usize], corners: bool) -> Result<Vec<T>,
     let count = sizes.iter().product::<usize>();
     let rank = sizes.len();
     let mut points = Vec::with_capacity(maps.len() / (rank + 1) * count);
+
+    // The point is in homogeneous coordinates: its last one stays 1, and multiplies the translation.
     let mut point = vec![1.0; rank + 1];
     for map in maps.chunks_exact(rank * (rank + 1)) {
         for number in 0..count {
@@ -59,6 +65,7 @@ fn moved<T: Float>(maps: &[T], sizes: &[usize], corners: bool) -> Result<Vec<T>,
                 point[at] = positions[rest % positions.len()];
                 rest /= positions.len();
             }
+
             points.extend(map.chunks_exact(rank + 1).map(|row| {
                 T::nearest(row.iter().zip(&point).map(|(&factor, position)| factor.into() * position).sum())
             }));

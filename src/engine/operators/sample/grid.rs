@@ -1,4 +1,8 @@
-//! GridSample: interpolates the input at the points of a grid.
+//! The ONNX operator GridSample: interpolates the input at the points of a grid.
+//!
+//! The grid has a point for each output position, in coordinates that span the input from -1 to 1. Along each
+//! axis, a coordinate has one, two or four *taps*: the input indices that contribute, with their weights. The
+//! taps of all axes are combined once per point, and applied to every channel.
 
 use smallvec::{SmallVec, smallvec};
 
@@ -62,12 +66,14 @@ pub(in crate::operators) fn sample(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         },
         corners: spec.flag("align_corners", false)?,
     };
+
     // PyTorch applies the padding to each tap, but ONNX applies it to the sample point.
     if sampling.mode == Mode::Cubic && sampling.outside != Outside::Zeros {
         return Err(Refusal::unsupported(
             "`mode` cubic with a `padding_mode` other than zeros, on which ONNX and PyTorch differ",
         ));
     }
+
     let limit = spec.limits().elements;
     Ok(Kernel::host(move |args| {
         let input = args.shape(0)?;
@@ -80,6 +86,7 @@ pub(in crate::operators) fn sample(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         if batch != batches || rank != sizes.len() || outer.len() != rank || sizes.contains(&0) || rank == 0 {
             return Err(misfit());
         }
+
         let shape = [&[batch, channels], outer].concat();
         elements(&shape, limit)?;
         each_float!(args.dtype(0)?, F => {
@@ -100,6 +107,7 @@ pub(in crate::operators) fn on_burn(spec: &Spec<'_>) -> Built {
         "border" => GridSamplePaddingMode::Border,
         _ => GridSamplePaddingMode::Reflection,
     };
+
     let layer = Layer::GridSample { padding, align_corners: spec.flag("align_corners", false)? };
     let limit = spec.limits().elements;
     on_burn::kernel(move |operands| {
@@ -120,6 +128,7 @@ pub(in crate::operators) fn on_burn(spec: &Spec<'_>) -> Built {
 type Taps<T> = SmallVec<[(Option<usize>, T); 4]>;
 
 impl Sampling {
+    /// Samples an input of spatial shape `sizes` at the grid, which has `points` points per batch entry.
     fn samples<T: Float>(
         &self,
         (input, sizes, channels): (&[T], &[usize], usize),
@@ -129,12 +138,16 @@ impl Sampling {
         let rank = sizes.len();
         let size = sizes.iter().product::<usize>();
         let mut output = vec![T::zero(); grid.len() / rank * channels];
+
         for (number, point) in grid.chunks_exact(rank).enumerate() {
-            let (batch, position) = (number / points, number % points);
+            let batch = number / points;
+            let position = number % points;
+
             // A grid point lists its last axis first.
             let taps: SmallVec<[Taps<T>; 3]> =
                 point.iter().rev().zip(sizes).map(|(&at, &size)| self.taps(at, size)).collect();
             let taps = combined(&taps, sizes);
+
             for channel in 0..channels {
                 let plane = &input[(batch * channels + channel) * size..][..size];
                 let sum = taps.iter().fold(T::zero(), |sum, &(at, weight)| sum + plane[at] * weight);
@@ -144,9 +157,11 @@ impl Sampling {
         output
     }
 
+    /// The taps for the grid coordinate `at`, on an axis of `size` elements.
     fn taps<T: Float>(&self, at: T, size: usize) -> Taps<T> {
         let of = |value: usize| T::nearest(value as f64);
         let half = T::nearest(0.5);
+        // Convert to pixels. `low` and `high` are the pixel coordinates of -1 and 1.
         let (mut at, low, high) = if self.corners {
             ((at + T::one()) * half * of(size - 1), T::zero(), of(size - 1))
         } else {
@@ -155,11 +170,13 @@ impl Sampling {
         if self.mode == Mode::Nearest {
             at = ties_to_even(at);
         }
+
         match self.outside {
             Outside::Zeros => {}
             Outside::Border => at = at.max(T::zero()).min(of(size - 1)),
             Outside::Reflection => at = reflected(at, low, high),
         }
+
         let start = at.floor();
         let rest = at - start;
         let position = |shift: i64| {
@@ -174,6 +191,7 @@ impl Sampling {
                 Outside::Zeros => usize::try_from(position).ok().filter(|&position| position < size),
             }
         };
+
         match self.mode {
             Mode::Nearest => smallvec![(position(0), T::one())],
             Mode::Linear => smallvec![(position(0), T::one() - rest), (position(1), rest)],
@@ -211,6 +229,7 @@ fn reflected<T: Float>(at: T, low: T, high: T) -> T {
     if beyond <= T::zero() {
         return at;
     }
+
     let folds = (beyond / span).trunc();
     let rest = beyond - folds * span;
     let even = (folds % T::nearest(2.0)).is_zero();

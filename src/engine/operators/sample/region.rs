@@ -1,4 +1,8 @@
-//! RoiAlign: pools each region of interest to a fixed size.
+//! The ONNX operator RoiAlign: pools each region of interest of an image to a fixed size, as in Mask R-CNN.
+//!
+//! A region `[x1, y1, x2, y2]` is divided into one *bin* per output element. Each bin is sampled at a regular
+//! grid of points by bilinear interpolation, and yields their mean or maximum. The points are computed once
+//! per region and used for every channel.
 
 use super::super::{
     super::{
@@ -27,6 +31,7 @@ struct Align {
     columns: usize,
     /// `sampling_ratio`: samples per output bin along each axis, or 0 to adapt to the bin's size.
     samples: usize,
+    /// `spatial_scale`, which converts the coordinates of a region to pixels of the input.
     scale: f64,
     /// Whether the centre of the first pixel is at 0.5.
     half_pixel: bool,
@@ -41,13 +46,14 @@ pub(in crate::operators) fn align(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let whole = usize::try_from(count).ok().filter(|&count| count <= limit);
         whole.ok_or_else(|| Refusal::invalid(format!("expected `{name}` from 0 to {limit}, got {count}")))
     };
-    let before = if spec.version() < 16 { "output_half_pixel" } else { "half_pixel" };
+
+    let default_mode = if spec.version() < 16 { "output_half_pixel" } else { "half_pixel" };
     let align = Align {
         rows: count("output_height", 1)?,
         columns: count("output_width", 1)?,
         samples: count("sampling_ratio", 0)?,
         scale: spec.float("spatial_scale", 1.0)?.into(),
-        half_pixel: match spec.text("coordinate_transformation_mode", before)? {
+        half_pixel: match spec.text("coordinate_transformation_mode", default_mode)? {
             "half_pixel" => true,
             "output_half_pixel" => false,
             other => {
@@ -85,6 +91,7 @@ impl Align {
                  4], got {input:?} and {regions:?}"
             ));
         };
+
         let shape = vec![numbers.len(), channels, self.rows, self.columns];
         let mut output = Vec::with_capacity(elements(&shape, self.limit)?);
         let size = height * width;
@@ -94,6 +101,7 @@ impl Align {
             let image = image.ok_or_else(|| {
                 format!("expected `batch_indices` to select one of {batch} non-empty images, got {number}")
             })?;
+
             let bins = self.bins(region, [channels, height, width])?;
             for channel in 0..channels {
                 let plane = &data[(image * channels + channel) * size..][..size];
@@ -111,6 +119,7 @@ impl Align {
     ) -> Result<Vec<Vec<Corners<T>>>, Reason> {
         let scale = T::nearest(self.scale);
         let shift = T::nearest(if self.half_pixel { 0.5 } else { 0.0 });
+        // Returns, for one axis, the start of the region, the size of a bin, and the samples per bin.
         let along = |start: T, end: T, parts: usize| {
             let start = start * scale - shift;
             let end = end * scale - shift;
@@ -122,9 +131,11 @@ impl Align {
         };
         let (x, step_x, across) = along(region[0], region[2], self.columns);
         let (y, step_y, down) = along(region[1], region[3], self.rows);
+
         let samples = limited(&[self.rows, self.columns, down, across], self.limit)?;
         budget::check_memory(samples.saturating_mul(size_of::<Corners<T>>()))?;
         budget::work(samples.saturating_mul(channels))?;
+
         let position = |start: T, step: T, part: usize, sample: usize, samples: usize| {
             let of = |value: usize| T::nearest(value as f64);
             start + of(part) * step + (of(sample) + T::nearest(0.5)) * step / of(samples)
@@ -164,6 +175,8 @@ fn corners<T: Float>(y: T, x: T, height: usize, width: usize) -> Corners<T> {
     if !inside {
         return [(0, T::zero()); 4];
     }
+
+    // Returns the pixels on both sides of a coordinate, and its distance from the first.
     let around = |at: T, size: usize| {
         let at = at.max(T::zero());
         let low = (at.into() as usize).min(size - 1);

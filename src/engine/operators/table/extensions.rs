@@ -1,4 +1,8 @@
-//! The operators outside of the standard set of `ai.onnx`.
+//! The rows of the operator table outside of the standard set of `ai.onnx`.
+//!
+//! A row gives the operators' names, the function that infers their output types, and the one that builds
+//! their kernel. `columnar` adds the rule that compiles them into a program over tiles of rows, and `note` is
+//! a remark for the generated reference.
 
 use super::{Operator, row};
 use crate::{
@@ -51,7 +55,8 @@ pub(super) const MICROSOFT: &[Operator] = &[
     row(&["Tokenizer"], text::tokenize::types, text::tokenize::kernel),
 ];
 
-/// The operators that passes and the readers of other formats create.
+/// The engine's internal operators, which its optimization passes and the readers of other model formats
+/// create.
 pub(super) const FUSED: &[Operator] = &[
     row(&["Align"], select::second_type, align::kernel),
     row(&["Conv"], float::shared_types, conv::forward::packed),

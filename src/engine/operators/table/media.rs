@@ -1,4 +1,9 @@
-//! The operators for texts, images, audio and attention, which need the cargo feature `media`.
+//! The rows of the operator table for texts, images, audio and attention, which need the cargo feature
+//! `media`.
+//!
+//! A row gives the operators' names, the function that infers their output types, and the one that builds
+//! their native kernel. `burn` adds a kernel on the tensor library burn for some input types, and `note`
+//! tells the generated reference which cases burn does not run.
 
 use super::{ALL, Compile, FLOATS, InferTypes, Operator, row};
 #[cfg(feature = "media")]
@@ -11,8 +16,8 @@ use crate::{
     processing::{DECODE_IMAGE, TOKENIZE},
 };
 
-/// A function that exists only with the feature. The rows exist without it, so that refusals and the
-/// reference know them.
+/// Names a function that exists only with the feature, and stands for a refusal without it. The rows exist in
+/// every build, so that refusals and the reference know them.
 macro_rules! gated {
     ($function:path) => {{
         #[cfg(feature = "media")]
@@ -34,40 +39,51 @@ const fn media(names: &'static [&'static str], types: InferTypes, kernel: Compil
     Operator { is_media: true, ..row(names, types, kernel) }
 }
 
-/// Those of `ai.onnx`.
+/// The media operators of `ai.onnx`.
 pub(super) const OPERATORS: &[Operator] = &[
-    media(&["Attention"], gated!(attention::dot::types), gated!(attention::dot::attention))
-.note("burn's attention has no cache or windows; the two matrix products run on burn with every backend"),
+    media(&["Attention"], gated!(attention::dot::types), gated!(attention::dot::attention)).note(
+        "burn's attention has no cache or windows; \
+         the two matrix products run on burn with every backend",
+    ),
     media(&["LinearAttention"], gated!(attention::linear::types), gated!(attention::linear::linear)),
     media(&["RotaryEmbedding"], gated!(attention::rotary::types), gated!(attention::rotary::rotary)),
     media(&["CausalConvWithState"], gated!(conv::causal::types), gated!(conv::causal::causal)),
     media(&["Col2Im"], gated!(conv::fold::types), gated!(conv::fold::fold))
-.note("burn's fold multiplies by a one-hot filter, which turns infinities into NaN"),
+        .note("burn's fold multiplies by a one-hot filter, which turns infinities into NaN"),
     media(&["ConvTranspose"], gated!(float::shared_types), gated!(conv::transpose::conv_transpose))
-.burn(FLOATS, gated!(conv::transpose::burn_kernel)),
+        .burn(FLOATS, gated!(conv::transpose::burn_kernel)),
     media(&["DeformConv"], gated!(float::shared_types), gated!(conv::deform::deform)).always_burn(),
     media(&["DFT"], gated!(fourier::types), gated!(fourier::dft)),
     media(&["STFT"], gated!(fourier::types), gated!(fourier::stft)),
     media(&["NegativeLogLikelihoodLoss", "SoftmaxCrossEntropyLoss"], gated!(loss::types), gated!(loss::loss)),
     media(&["MaxUnpool"], gated!(pool::unpool::types), gated!(pool::unpool::unpool)),
-    media(&["Resize", "Upsample"], gated!(resize::types), gated!(resize::kernel)).burn(ALL, gated!(resize::burn::kernel))
-.note("crops; interpolation, unless it is plain bilinear or bicubic, of images, to an integer size, by half pixels or aligned corners"),
+    media(&["Resize", "Upsample"], gated!(resize::types), gated!(resize::kernel))
+        .burn(ALL, gated!(resize::burn::kernel))
+        .note(
+            "crops; interpolation, unless it is plain bilinear or bicubic, of images, \
+             to an integer size, by half pixels or aligned corners",
+        ),
     media(&["AffineGrid"], gated!(sample::affine::types), gated!(sample::affine::grid)),
-    media(&["GridSample"], gated!(float::shared_types), gated!(sample::grid::sample)).burn(FLOATS, gated!(sample::grid::on_burn))
-.note("modes other than `linear`; other than two spatial dimensions"),
+    media(&["GridSample"], gated!(float::shared_types), gated!(sample::grid::sample))
+        .burn(FLOATS, gated!(sample::grid::on_burn))
+        .note("modes other than `linear`; other than two spatial dimensions"),
     media(&["RoiAlign"], gated!(sample::region::types), gated!(sample::region::align)),
     media(&["NonMaxSuppression"], gated!(non_max_suppression::types), gated!(non_max_suppression::kernel)),
-    media(&["BlackmanWindow", "HammingWindow", "HannWindow"], gated!(windows::types), gated!(windows::window)),
+    media(
+        &["BlackmanWindow", "HammingWindow", "HannWindow"],
+        gated!(windows::types),
+        gated!(windows::window),
+    ),
     media(&["MelWeightMatrix"], gated!(windows::types), gated!(windows::mel)),
 ];
 
-/// Those of `ai.embergrid`, which a deploy adds for `[text]` and `[image]`.
+/// The operators of `ai.embergrid`, which a deploy adds for `[text]` and `[image]`.
 pub(super) const PREPROCESSING: &[Operator] = &[
     media(&[DECODE_IMAGE], gated!(image::types), gated!(image::kernel)),
     media(&[TOKENIZE], gated!(tokenizer::types), gated!(tokenizer::kernel)),
 ];
 
-/// Those of `ai.onnx.preview`.
+/// The operators of `ai.onnx.preview`.
 pub(super) const PREVIEW: &[Operator] =
     &[media(&["FlexAttention"], gated!(float::shared_types), gated!(attention::dot::flex)).note(
         "burn's attention has no cache or windows; the two matrix products run on burn with every backend",

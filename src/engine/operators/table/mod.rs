@@ -1,5 +1,8 @@
-//! The table of operators: for each ONNX name the native kernel, the columnar rule, and what burn does for
-//! it.
+//! The table of operators, in which loading a model looks up each node by its ONNX domain and name.
+//!
+//! A row has up to three implementations. The *native kernel* is the engine's own, and runs one node. The
+//! *columnar* form compiles the node into a program that runs the whole model over tiles of rows. The *burn
+//! kernel* runs the node on the tensor library burn, for the backends `ndarray` and `wgpu`.
 //!
 //! The page `docs/reference/operators.md` is generated from it.
 
@@ -45,6 +48,7 @@ impl Domain {
 
 /// The types of a node's outputs, or the reason why the node is refused.
 type InferTypes = fn(&Spec<'_>) -> Result<Vec<DType>, Refusal>;
+/// Builds a node's kernel at load time.
 type Compile = fn(&Spec<'_>) -> Result<Kernel, Refusal>;
 
 /// A row of the table: operators that share an implementation.
@@ -81,6 +85,7 @@ const SIGNED: &[DType] = &[F32, F64, I64, I32, I16, I8];
 const NUMBERS: &[DType] = &[F32, F64, I64, I32, I16, I8, U64, U32, U16, U8];
 const ALL: &[DType] = &[F32, F64, I64, I32, I16, I8, U64, U32, U16, U8, Bool];
 
+/// A row with only a native kernel. The methods of [`Operator`] add to it.
 const fn row(names: &'static [&'static str], types: InferTypes, kernel: Compile) -> Operator {
     let note = "burn's backends have no such operator";
     Operator { names, types, kernel, columnar: None, burn: Burn::Never, note, is_media: false }
@@ -107,19 +112,23 @@ impl Operator {
         Operator { note, ..self }
     }
 
-    /// The burn kernel for a node if the backend and the table call for one, with `native` behind it;
-    /// otherwise `native`.
+    /// Returns the node's burn kernel, with `native` as its fallback, if the backend and the table call for
+    /// one. Otherwise returns `native`.
     pub(super) fn prefer_burn(&self, spec: &Spec<'_>, native: Kernel) -> Result<Kernel, Refusal> {
-        let (Burn::For(types, build), false) = (self.burn, spec.is_native()) else { return Ok(native) };
+        if spec.is_native() {
+            return Ok(native);
+        }
+        let Burn::For(types, build) = self.burn else { return Ok(native) };
+
         let device = spec.device()?;
         let input = spec.dtype(0)?;
         let is_supported = types.contains(&input)
             && device.supports(input)
             && spec.output(0).is_none_or(|output| device.supports(output));
-        Ok(match if is_supported { build(spec)? } else { None } {
-            Some(call) => Kernel::burn(device, call, Some(native)),
-            None => native,
-        })
+        if is_supported && let Some(call) = build(spec)? {
+            return Ok(Kernel::burn(device, call, Some(native)));
+        }
+        Ok(native)
     }
 }
 

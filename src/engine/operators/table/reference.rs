@@ -1,4 +1,5 @@
-//! Generates the reference of operators from the table.
+//! Tests of the operator table. One of them generates the user's reference, `docs/reference/operators.md`,
+//! and fails if the file differs.
 
 use std::{collections::BTreeSet, fmt::Write};
 
@@ -40,6 +41,7 @@ fn the_reference_lists_every_operator() {
         writeln!(page, "\n## `{}`, up to version {}\n", domain.name, domain.newest).unwrap();
         page +=
             "| operator | columnar | on burn | native kernel on `ndarray` and `wgpu` |\n|---|---|---|---|\n";
+
         let rows = domain.operators().flat_map(|row| row.names.iter().map(move |name| (name, row)));
         let mut rows: Vec<_> = rows.collect();
         rows.sort_by_key(|(name, _)| name.to_lowercase());
@@ -49,6 +51,7 @@ fn the_reference_lists_every_operator() {
             writeln!(page, "| `{name}`{media} | {columnar} | {} | {} |", on_burn(row), row.note).unwrap();
         }
     }
+
     expect_file!["../../../docs/reference/operators.md"].assert_eq(&page);
 }
 

@@ -1,4 +1,12 @@
-//! The operators of `ai.onnx` that every build has.
+//! The rows of the operator table for the operators of `ai.onnx` that every build has.
+//!
+//! A row gives the operators' names, the function that infers their output types, and the one that builds
+//! their native kernel. It may add:
+//!
+//! - `columnar` or `unrolled`: how they are compiled into a program that runs a model over tiles of rows.
+//! - `burn`: a kernel on the tensor library burn, and the types of input 0 for which it is used.
+//! - `always_burn`: the general kernel uses burn on every backend.
+//! - `note`: the cases that burn does not run, or the reason, for the generated reference.
 
 use super::{ALL, FLOATS, NUMBERS, Operator, SIGNED, WIDE, row};
 use crate::{

@@ -1,9 +1,13 @@
-//! Patterns of one character class, such as `.` or `[a-z]+`. Most tokenizers have one, and a scan is several
-//! times as fast as a search for each token.
+//! A fast path of the operator Tokenizer, for regular expressions that are one character class, such as `.`
+//! or `[a-z]+`.
+//!
+//! Most tokenizers have such a pattern, and one scan of the text is several times as fast as a regex search
+//! for each token.
 
 use regex_syntax::hir::{Class, ClassUnicode, ClassUnicodeRange, HirKind, Repetition};
 
 pub(super) struct CharClass {
+    /// Whether each ASCII character is in the class, which saves the binary search in `all`.
     ascii: [bool; 128],
     all: ClassUnicode,
     /// Whether a match is a whole run of such characters.
@@ -11,7 +15,8 @@ pub(super) struct CharClass {
 }
 
 impl CharClass {
-    /// None for any other pattern.
+    /// Recognizes a class or a single character, optionally followed by `+`. Returns `None` for any other
+    /// pattern.
     pub(super) fn new(pattern: &str) -> Option<CharClass> {
         let (kind, repeats) = match regex_syntax::parse(pattern).ok()?.into_kind() {
             HirKind::Repetition(Repetition { min: 1, max: None, sub, .. }) => (sub.into_kind(), true),
@@ -45,11 +50,13 @@ impl CharClass {
         let is_member = |letter: char| {
             self.ascii.get(letter as usize).copied().unwrap_or_else(|| contains(&self.all, letter))
         };
+
         let mut matches = Vec::with_capacity(text.len().min(if self.repeats { 16 } else { 64 }));
-        match self.repeats {
-            true => matches
-                .extend(text.split(|letter| !is_member(letter)).filter(|run| !run.is_empty() && keep(run))),
-            false => matches.extend(text.matches(is_member).filter(|letter| keep(letter))),
+        if self.repeats {
+            let runs = text.split(|letter| !is_member(letter));
+            matches.extend(runs.filter(|run| !run.is_empty() && keep(run)));
+        } else {
+            matches.extend(text.matches(is_member).filter(|letter| keep(letter)));
         }
         matches
     }
@@ -57,7 +64,6 @@ impl CharClass {
 
 fn contains(class: &ClassUnicode, letter: char) -> bool {
     let ranges = class.ranges();
-    ranges
-        .get(ranges.partition_point(|range| range.end() < letter))
-        .is_some_and(|range| range.start() <= letter)
+    let index = ranges.partition_point(|range| range.end() < letter);
+    ranges.get(index).is_some_and(|range| range.start() <= letter)
 }

@@ -28,16 +28,22 @@ pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let seed = u32::try_from(seed).map_err(|_| {
         Refusal::invalid(format!("expected `seed` to be an unsigned 32-bit integer, got {seed}"))
     })?;
+
     Ok(Kernel::host(move |args| {
         let view = args.view(0)?;
         let hashes: Vec<u32> = each_number!(
             view,
             data => data.iter().map(|value| murmur3(&value.to_le_bytes(), seed)).collect(),
             other => match other {
-                TensorView::Str { data, .. } => data.iter().map(|text| murmur3(text.as_bytes(), seed)).collect(),
-                other => return Err(format!("expected `X` to hold strings or numbers, got {}", other.dtype())),
+                TensorView::Str { data, .. } => {
+                    data.iter().map(|text| murmur3(text.as_bytes(), seed)).collect()
+                }
+                other => {
+                    return Err(format!("expected `X` to hold strings or numbers, got {}", other.dtype()));
+                }
             }
         );
+
         let data = match positive {
             true => Data::U32(hashes),
             false => Data::I32(hashes.into_iter().map(u32::cast_signed).collect()),
@@ -51,14 +57,18 @@ fn murmur3(bytes: &[u8], seed: u32) -> u32 {
     let scrambled = |block: [u8; 4]| {
         u32::from_le_bytes(block).wrapping_mul(0xcc9e_2d51).rotate_left(15).wrapping_mul(0x1b87_3593)
     };
+
     let (blocks, tail) = bytes.as_chunks::<4>();
     let mut hash = seed;
     for block in blocks {
         hash = (hash ^ scrambled(*block)).rotate_left(13).wrapping_mul(5).wrapping_add(0xe654_6b64);
     }
+
     let mut last = [0; 4];
     last[..tail.len()].copy_from_slice(tail);
     hash ^= scrambled(last) ^ bytes.len() as u32;
+
+    // The finalizer lets every input bit affect every output bit.
     hash = (hash ^ (hash >> 16)).wrapping_mul(0x85eb_ca6b);
     hash = (hash ^ (hash >> 13)).wrapping_mul(0xc2b2_ae35);
     hash ^ (hash >> 16)

@@ -1,5 +1,7 @@
-//! The string operators: concatenation, splitting, matching, normalization, tokenization, hashing and n-gram
-//! counting.
+//! The ONNX string operators: concatenation, splitting, matching, normalization, tokenization, hashing and
+//! n-gram counting.
+//!
+//! This file has the checks that they share, which keep a model within its budget of memory and work.
 
 mod class;
 pub(super) mod hash;
@@ -33,6 +35,7 @@ fn bytes(count: usize, lengths: impl Iterator<Item = usize>, limit: usize) -> Re
     if bytes > limit {
         return Err(format!("the output has {bytes} bytes, over the limit of {limit}"));
     }
+
     budget::check_memory(count.saturating_mul(size_of::<String>()).saturating_add(bytes))?;
     budget::work(count + bytes / size_of::<usize>())
 }

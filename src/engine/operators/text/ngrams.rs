@@ -1,4 +1,9 @@
-//! TfIdfVectorizer: counts the n-grams of a pool in each row, and weights the counts.
+//! The ONNX operator TfIdfVectorizer: counts the n-grams of a pool in each row of tokens, and weights the
+//! counts.
+//!
+//! The *pool* is the model's vocabulary of n-grams as one flat list of tokens: all 1-grams, then all 2-grams,
+//! and so on. At load time its tokens get ids and its n-grams go into a trie. Counting walks the trie from
+//! each position of a row, once for each allowed distance between the tokens.
 
 use std::{hash::Hash, ops::Range};
 
@@ -63,6 +68,7 @@ impl Tokens {
     }
 }
 
+/// Numbers the distinct tokens in order of first occurrence. Returns the ids, and the pool as ids.
 fn numbered<T: Clone + Eq + Hash>(pool: &[T]) -> (HashMap<T, u32>, Vec<u32>) {
     let mut numbers = HashMap::default();
     let number = |token: &T| {
@@ -99,6 +105,7 @@ impl Grams {
     }
 }
 
+/// Finds the n-grams of the pool in rows of tokens.
 struct Counter {
     tokens: Tokens,
     grams: Grams,
@@ -119,6 +126,7 @@ impl Counter {
         let lengths = size("min_gram_length")?..=size("max_gram_length")?;
         let (tokens, pool) = Tokens::new(spec)?;
         let columns = columns(spec)?;
+
         let mut grams = Grams::new(pool.iter().max().map_or(0, |last| *last as usize + 1));
         let mut number = 0;
         let mut longest = 0;
@@ -144,9 +152,11 @@ impl Counter {
                 number += 1;
             }
         }
+
         Ok(Counter { tokens, grams, skips: size("max_skip_count")?, columns, longest })
     }
 
+    /// The number of columns of the output.
     fn width(&self) -> usize {
         self.columns.iter().max().map_or(0, |most| most + 1)
     }
@@ -167,14 +177,19 @@ impl Counter {
     fn each_gram(&self, row: &[Option<u32>], mut visit: impl FnMut(usize)) {
         for (start, first) in row.iter().enumerate() {
             let Some(first) = *first else { continue };
-            self.grams.ends[first as usize].into_iter().for_each(&mut visit);
+            if let Some(gram) = self.grams.ends[first as usize] {
+                visit(gram);
+            }
+
             for step in 1..self.steps(row.len()) + 1 {
                 let mut at = first;
                 for length in 1..self.longest {
                     let Some(&Some(token)) = row.get(start + length * step) else { break };
                     let Some(&next) = self.grams.next.get(&(at, token)) else { break };
                     at = next;
-                    self.grams.ends[at as usize].into_iter().for_each(&mut visit);
+                    if let Some(gram) = self.grams.ends[at as usize] {
+                        visit(gram);
+                    }
                 }
             }
         }
@@ -219,6 +234,7 @@ impl Weighting {
         if !matches!(mode, "TF" | "IDF" | "TFIDF") {
             return Err(Refusal::invalid(format!("expected `mode` to be TF, IDF or TFIDF, got `{mode}`")));
         }
+
         let weights = match spec.floats("weights")? {
             None | Some([]) => vec![1.0; grams],
             Some(weights) if weights.len() == grams => weights.to_vec(),
@@ -260,7 +276,9 @@ pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         };
         let mut out = vec![0.0; elements(&shape, limit)?];
         counter.ask(view.len() / columns.max(1), columns)?;
-        // The branchless append below always writes, so `found` needs one spare slot.
+
+        // `found` lists the distinct n-grams of a row, so that only their counts are read and reset. The
+        // branchless append below always writes, so `found` needs one spare slot.
         let mut counts = vec![0_u32; counter.columns.len()];
         let mut found = vec![0; counter.columns.len() + 1];
         let tokens = counter.tokens.of(view)?;

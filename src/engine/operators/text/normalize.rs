@@ -1,4 +1,5 @@
-//! StringNormalizer: removes stop words and changes case.
+//! The ONNX operator StringNormalizer: removes the stop words from a list of strings, and changes the case of
+//! the rest.
 
 use std::collections::HashSet;
 
@@ -48,10 +49,12 @@ pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
             )));
         }
     };
+
     let locale = spec.text("locale", "en_US")?;
     if !changes_as_unicode(locale) {
         return Err(Refusal::unsupported(format!("locale `{locale}`")));
     }
+
     // Case-insensitive matching compares in the output's case, or in lower case if the case is unchanged.
     let compared = match (spec.flag("is_case_sensitive", false)?, case) {
         (true, _) => Case::Kept,
@@ -60,6 +63,7 @@ pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     };
     let listed = spec.texts("stopwords")?.unwrap_or_default();
     let stops: HashSet<String> = listed.iter().map(|word| compared.of(word)).collect();
+
     Ok(Kernel::host(move |args| {
         let view = args.view(0)?;
         let lead = match *view.shape() {
@@ -67,10 +71,12 @@ pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
             [1, _] => &[1],
             ref other => return Err(format!("expected `X` of shape [C] or [1, C], got {other:?}")),
         };
+
         let texts = strings(view)?;
         let stays = |text: &&String| stops.is_empty() || !stops.contains(&compared.of(text));
         let mut kept: Vec<String> = texts.iter().filter(stays).map(|text| case.of(text)).collect();
         if kept.is_empty() && !texts.is_empty() {
+            // ONNX specifies one empty string as the output if every input is a stop word.
             kept.push(String::new());
         }
         Ok(Tensor::new([lead, &[kept.len()]].concat(), Data::Str(kept)))

@@ -33,6 +33,7 @@ pub(super) struct Longest {
     first: Regex,
     /// Finds the longest match from a given start.
     all: Regex,
+    /// A faster matcher, if the pattern is one character class.
     class: Option<Box<CharClass>>,
 }
 
@@ -52,7 +53,7 @@ impl Longest {
         self.class.as_deref()
     }
 
-    /// The first match from byte `at` on.
+    /// The leftmost match from byte `at` on, extended to the longest one with that start.
     pub(super) fn find(&self, text: &str, at: usize) -> Option<Span> {
         let input = Input::new(text).range(at..);
         let some = self.first.search(&input)?;
@@ -132,6 +133,7 @@ enum Class {
     Inside,
 }
 
+/// Translates the escape sequence of a backslash and `letter`. The error names what is unsupported.
 fn escape(letter: char, in_class: bool, out: &mut String) -> Result<(), &'static str> {
     match (ascii(letter), letter) {
         (Some(set), _) if letter.is_lowercase() && in_class => out.push_str(set),
@@ -161,6 +163,7 @@ fn in_class(
             out.push(']');
             return Ok(true);
         }
+        // A POSIX class such as `[:alpha:]` is copied whole.
         '[' if rest.as_str().starts_with(':') => {
             let name = rest.as_str().split_inclusive(":]").next().unwrap_or_default();
             out.push('[');
@@ -168,6 +171,7 @@ fn in_class(
             *rest = rest.as_str()[name.len()..].chars();
         }
         '-' if rest.as_str().starts_with('-') => return Err("`--` in a character class"),
+        // These are literals in RE2, but `regex` may read them as nested classes or set operators.
         '[' | ']' | '&' | '~' => out.extend(['\\', letter]),
         letter => out.push(letter),
     }

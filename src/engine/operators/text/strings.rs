@@ -1,4 +1,8 @@
-//! StringConcat, StringSplit and RegexFullMatch.
+//! The ONNX operators StringConcat, StringSplit and RegexFullMatch, which work on each element of a tensor of
+//! strings.
+//!
+//! The number of strings does not bound their size, so a kernel checks the `bytes` of its output against the
+//! limit and the budget before it builds the strings.
 
 use smallvec::smallvec;
 
@@ -39,6 +43,7 @@ pub(in crate::operators) fn concat(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let right = args.view(1)?;
         let shape = broadcast(left.shape(), right.shape())?;
         let count = limited(&shape, limit)?;
+
         let left = (left.shape(), strings(left)?);
         let right = (right.shape(), strings(right)?);
         bytes(count, zip_by(left, right, &shape, |a, b| a.len() + b.len()).into_iter(), limit)?;
@@ -58,10 +63,13 @@ pub(in crate::operators) fn split(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let parts = divided(strings(view)?, |text| {
             Ok(if delimiter.is_empty() { words(text, most) } else { pieces(text, &delimiter, most) })
         })?;
+
+        // The parts form a new last axis, on which shorter lists are padded with empty strings.
         let width = parts.iter().map(Vec::len).max().unwrap_or(0);
         let shape = [view.shape(), &[width]].concat();
         let count = limited(&shape, limit)?;
         bytes(count, parts.iter().flatten().map(|part| part.len()), limit)?;
+
         let mut all = Vec::with_capacity(count);
         for parts in &parts {
             all.extend(parts.iter().map(ToString::to_string));

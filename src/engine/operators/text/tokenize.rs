@@ -1,6 +1,10 @@
 //! Tokenizer: splits strings into characters, at separators, or into the matches of a pattern.
 //!
-//! It is an ONNX Runtime operator that scikit-learn's text vectorizers convert to.
+//! It is an ONNX Runtime operator that scikit-learn's text vectorizers convert to. The tokens of each string
+//! form a new last axis, padded to the longest list.
+//!
+//! The same kernel serves the internal operator TokenNumbers, which outputs each token's number in the
+//! vocabulary `pool_strings`, or -1, instead of the token itself.
 
 use regex_automata::Span;
 
@@ -27,10 +31,13 @@ pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal
     texts(spec).map(|()| vec![DType::Str])
 }
 
+/// The way in which a text is split.
 enum Tokens {
+    /// Each character is a token.
     Letters,
     /// Splits at the matches of each separator in turn.
     Between(Vec<Longest>),
+    /// Each match of the pattern is a token.
     Matched(Longest),
     /// The runs between single-character separators.
     Runs(CharClass),
@@ -104,6 +111,7 @@ fn matched<'t>(text: &'t str, pattern: &Longest, least: usize) -> Result<Vec<&'t
     if let Some(class) = pattern.class() {
         return Ok(class.matches(text, |token| long_enough(token, least)));
     }
+
     let mut tokens = Vec::new();
     let mut at = 0;
     while at <= text.len()
@@ -151,17 +159,20 @@ pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
             "expected `mincharnum` to be 1 when splitting into characters, got {least}"
         )));
     }
+
     let pool = if spec.op().parts() == TOKEN_NUMBERS {
         spec.texts("pool_strings")?.map(Dictionary::new)
     } else {
         None
     };
     let limit = spec.limits().elements;
+
     Ok(Kernel::host(move |args| {
         let view = args.view(0)?;
         if !matches!(view.shape().len(), 1 | 2) {
             return Err(format!("expected `X` of shape [C] or [N, C], got {:?}", view.shape()));
         }
+
         let mut rows = divided(strings(view)?, |text| tokens.of(text, least))?;
         if marked && rows.iter().any(|row| !row.is_empty()) {
             for row in &mut rows {
@@ -169,6 +180,7 @@ pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
                 row.push(MARKS[1]);
             }
         }
+
         let width = rows.iter().map(Vec::len).max().unwrap_or(0);
         let shape = [view.shape(), &[width]].concat();
         let count = limited(&shape, limit)?;
@@ -177,6 +189,7 @@ pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
             row.iter().map(|token| token.len()).fold(pads, usize::saturating_add)
         };
         bytes(count, rows.iter().map(length), limit)?;
+
         let data = match &pool {
             Some(pool) => Data::I64(padded(rows, width, &pad, |token| pool.get(token).map_or(-1, i64::from))),
             None => Data::Str(padded(rows, width, &pad, str::to_owned)),

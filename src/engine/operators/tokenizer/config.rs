@@ -1,13 +1,18 @@
 //! Checks a `tokenizer.json`, and bounds the memory and the work that it can cause.
+//!
+//! The file comes with a model and configures Hugging Face's `tokenizers` ("the library"), which has no
+//! limits of its own. A small file can be expensive: each normalizer, a step that rewrites the text before it
+//! is split, may multiply the text's length. [`parse`] limits the file itself, and [`Bounds`] gives the worst
+//! cost of a text, which is charged to the budget before the text is tokenized.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Value, json};
 
 use crate::{Error, budget, plan::Reason, processing::MAX_TOKENIZER_BYTES};
 
-/// The library allocates tables that ids index.
+/// The highest token id. The library allocates tables that are indexed by id.
 const MAX_ID: usize = 1 << 22;
-/// The library builds its tries by recursion over a token's bytes.
+/// The longest token. The library builds its tries by recursion over a token's bytes.
 const MAX_TOKEN_BYTES: usize = 1_024;
 /// The size of the pre-tokenizer and of the post-processor as JSON. Their parts multiply each other's cost.
 const MAX_STAGE_BYTES: usize = 8 << 10;
@@ -29,6 +34,7 @@ pub(super) struct Bounds {
 /// Parses the file, and removes the parts that encoding does not use.
 pub(super) fn parse(json: &str) -> Result<Value, Reason> {
     limit("its length in bytes", json.len(), MAX_TOKENIZER_BYTES)?;
+
     // In the parsed trees, an object takes a node of a B-tree, and any other value a few words in each copy.
     let memory = |byte| match byte {
         b'{' => 1_024,
@@ -36,14 +42,16 @@ pub(super) fn parse(json: &str) -> Result<Value, Reason> {
         _ => 8,
     };
     budget::check_memory(json.bytes().map(memory).sum())?;
+
     let mut config: Value = serde_json::from_str(json).map_err(|error| format!("invalid JSON: {error}"))?;
     let parts = config.as_object_mut().ok_or("it is not a JSON object")?;
     parts.extend(["decoder", "padding", "truncation"].map(|unused| (unused.to_owned(), Value::Null)));
     if let Some(normalizer) = parts.get_mut("normalizer") {
-        // Before lowering, which multiplies them.
+        // Count them before `lower_space_runs` turns one into 32.
         limit("the number of normalizers", normalizers(normalizer).len(), MAX_NORMALIZERS)?;
         lower_space_runs(normalizer);
     }
+
     for stage in ["pre_tokenizer", "post_processor"] {
         limit(
             &format!("the length of `{stage}` in bytes"),
@@ -73,11 +81,13 @@ impl Bounds {
     pub(super) fn of(config: &Value) -> Result<Bounds, Reason> {
         let steps = normalizers(&config["normalizer"]);
         limit("the number of normalizers", steps.len(), MAX_NORMALIZERS)?;
+
         // Metaspace replaces a space with one character.
         let mut growth = if config["piece_normalizer"].is_null() { 1 } else { char::MAX.len_utf8() };
         for step in steps {
             growth = growth.saturating_mul(growth_of(step)?);
         }
+
         let added = elements(&config["added_tokens"]).iter().map(|token| text(&token["content"]).len());
         let longest_token = added.clone().fold(longest_in_vocabulary(&config["model"]["vocab"])?, usize::max);
         limit("the length of a token in bytes", longest_token, MAX_TOKEN_BYTES)?;
@@ -103,7 +113,8 @@ fn normalizers(normalizer: &Value) -> Vec<&Value> {
     }
 }
 
-/// The most bytes that a step makes of one. Those of the normal forms are from Unicode's UAX #15.
+/// The most bytes into which a normalizer step can turn one byte. The factors of the normal forms are from
+/// Unicode's UAX #15.
 fn growth_of(step: &Value) -> Result<usize, Reason> {
     Ok(match text(&step["type"]) {
         "Strip" | "StripAccents" | "Nmt" => 1,

@@ -1,5 +1,5 @@
-//! `Tokenize`: the text of one row as token ids, attention mask and token types, by Hugging Face's library
-//! `tokenizers`.
+//! The operator `Tokenize`, which turns the text of one row into the inputs of a transformer: token ids,
+//! attention mask and token types. It uses Hugging Face's library `tokenizers`.
 //!
 //! The library has no limits of its own, so [`config`] bounds a tokenizer's cost before the library builds
 //! it.
@@ -54,7 +54,7 @@ pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
-/// A text that reaches `max_tokens`.
+/// An example input that is long enough to reach `max_tokens`.
 pub(super) fn example(spec: &Spec<'_>) -> Option<Data> {
     Some(Data::Str(vec!["a 1 ".repeat(max_tokens(spec).ok()?)]))
 }
@@ -83,6 +83,7 @@ impl Encoder {
         let (tokenizer, bounds) = catch_unwind(AssertUnwindSafe(|| build(json)))
             .unwrap_or_else(|_| Err("the library fails on it".to_owned()))
             .map_err(|reason| Refusal::invalid(format!("the tokenizer cannot be used: {reason:.300}")))?;
+
         let processor = tokenizer.get_post_processor();
         let texts = spec.int("texts", 1)?;
         let template = if texts == 2 { processor.pair() } else { processor.single() };
@@ -92,34 +93,40 @@ impl Encoder {
                 template.n_special()
             )));
         }
+
+        // Every id that the tokenizer can produce must be a row of the model's embedding table.
         let special = template.prefix.iter().chain(&template.infix).chain(&template.suffix);
         let ids = tokenizer.get_vocab(true).map(|(_, id)| id).chain(special.map(|(token, _)| token.id()));
         let highest = ids.max().unwrap_or(0);
         let table_rows = spec.int("table_rows", i64::MAX)?;
         if i64::from(highest) >= table_rows {
             return Err(Refusal::invalid(format!(
-                "the tokenizer does not fit the model: it has ids up to {}, but the embedding table has {} rows",
+                "the tokenizer does not fit the model: it has ids up to {}, \
+                 but the embedding table has {} rows",
                 count(highest),
                 count(table_rows.unsigned_abs())
             )));
         }
+
         let max_text_bytes = spec.limits().text;
-        budget::hold(
-            max_text_bytes
-                .saturating_mul(BUFFER_BYTES)
-                .saturating_add(TABLE_COPIES * json.len() + CACHE_BYTES),
-        )
-        .map_err(Refusal::invalid)?;
+        let table_bytes = TABLE_COPIES * json.len();
+        let held_bytes =
+            max_text_bytes.saturating_mul(BUFFER_BYTES).saturating_add(table_bytes + CACHE_BYTES);
+        budget::hold(held_bytes).map_err(Refusal::invalid)?;
+
         let prefix = spec.text("prefix", "")?.to_owned();
         Ok(Encoder { tokenizer: Mutex::new(tokenizer), bounds, max_tokens, prefix, max_text_bytes })
     }
 
+    /// Tokenizes a row of one text or a pair of texts. Only the longer text of a pair is shortened
+    /// beforehand.
     fn encode(&self, row: TensorView<'_>) -> Result<Encoding, Reason> {
         let TensorView::Str { shape: [1, _], data: texts @ ([first] | [first, _]) } = row else {
             return Err(format!("expected one row of one or two texts, got the shape {:?}", row.shape()));
         };
         Error::limit("the length of a text in bytes", row.longest_text().unwrap_or(0), self.max_text_bytes)
             .map_err(|error| error.to_string())?;
+
         let first = format!("{}{first}", self.prefix);
         let (first, second) = match texts.get(1).map(String::as_str) {
             None => (self.shortened(&first, "")?, None),
@@ -128,13 +135,14 @@ impl Encoder {
             }
             Some(second) => (self.shortened(&first, second)?, Some(second)),
         };
+
         let options = EncodeOptions::default().with_truncation(TruncationParams::new(self.max_tokens));
         let encoding = self.tokenize(first, second, &options)?;
         if encoding.is_empty() { Err("the text has no tokens".to_owned()) } else { Ok(encoding) }
     }
 
-    /// A beginning of a long text that is truncated to the same tokens, so that its cost follows
-    /// `max_tokens`.
+    /// Returns a prefix of a long text that gives the same tokens after truncation, so that the cost of
+    /// tokenizing depends on `max_tokens` rather than on the length of the text.
     ///
     /// It ends before a space, far beyond the last token that is kept. It has more tokens than the `other`
     /// text of a pair, because the longer one gets the odd token.
@@ -146,6 +154,7 @@ impl Encoder {
         if text.len() <= bytes || !self.bounds.splits_words {
             return Ok(text);
         }
+
         let least = margin.max(tokens(other)? + 1);
         while let Some(word) = text.as_bytes().iter().skip(bytes).position(|byte| *byte == b' ') {
             let beginning = &text[..bytes + word];
@@ -167,6 +176,7 @@ impl Encoder {
         self.bounds
             .charge(bytes)
             .map_err(|reason| format!("a text of {} bytes is too long: {reason}", count(bytes as u64)))?;
+
         let input = second.map_or_else(|| Inputs::from(first), |second| Inputs::from((first, second)));
         let tokenizer = self.tokenizer.lock().unwrap_or_else(PoisonError::into_inner);
         let encodings = tokenizer.encode(input, options).wait();

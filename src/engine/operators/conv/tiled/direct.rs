@@ -1,4 +1,8 @@
 //! Direct 3x3 convolution of 2x2 output tiles, without the Winograd transform.
+//!
+//! It serves inputs with too few channels for the transform to pay off, and values so large that the
+//! transform could overflow. Each lane computes one filter. A tile reads a 4x4 patch of each channel, and
+//! loads each of its elements once for all four outputs.
 
 use pulp::Simd;
 
@@ -20,6 +24,7 @@ pub(super) fn convolve<S: Simd>(
     let columns = layout.columns;
     let output = S::as_mut_simd_f32s(output).0;
     let positions = output.len() / blocks.len();
+
     for (block, output) in blocks.iter().zip(output.chunks_exact_mut(positions)) {
         let (weights, _) = S::as_simd_f32s(&block.weights).0.as_chunks::<9>();
         let bias = S::as_simd_f32s(&block.bias).0[0];
@@ -32,8 +37,9 @@ pub(super) fn convolve<S: Simd>(
                     for column in 0..4 {
                         let value = simd.splat_f32s(values[column]);
                         // Accumulate into each of the four windows that covers this element.
-                        for (at, sum) in sums.iter_mut().enumerate() {
-                            let (down, right) = (at / 2, at % 2);
+                        for (window, sum) in sums.iter_mut().enumerate() {
+                            let down = window / 2;
+                            let right = window % 2;
                             if (down..down + 3).contains(&row) && (right..right + 3).contains(&column) {
                                 let weight = weights[(row - down) * 3 + column - right];
                                 *sum = simd.mul_add_e_f32s(value, weight, *sum);

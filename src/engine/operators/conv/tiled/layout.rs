@@ -1,4 +1,8 @@
 //! The positions of the 2x2 output tiles, and the fused Relu and MaxPool that finish them.
+//!
+//! Both kernels for 3x3 filters, the direct one and Winograd's, compute a tile from a 4x4 patch of the padded
+//! input. A tile is exactly one window of a 2x2 MaxPool, so pooling reduces it to one output before it is
+//! stored.
 
 use pulp::Simd;
 
@@ -32,11 +36,14 @@ pub(super) struct Layout {
 impl Layout {
     pub(super) fn new(shapes: &Shapes, pool: bool) -> Layout {
         let out = [shapes.axes[0].out, shapes.axes[1].out];
+        // The input is padded to whole tiles, and a 3x3 window needs two more rows and columns.
         let [rows, columns] = out.map(|out| out.next_multiple_of(2) + 2);
+
         // Pooling drops incomplete windows.
         let size = if pool { out.map(|out| out / 2) } else { out };
         let count = if pool { size } else { out.map(|out| out.div_ceil(2)) };
         let step = if pool { 1 } else { 2 };
+
         let tile = |row: usize, column: usize| Tile {
             input: 2 * row * columns + 2 * column,
             output: step * (row * size[1] + column),
@@ -76,7 +83,8 @@ pub(super) struct Finish {
     pub(super) pool: bool,
     /// Outputs per row.
     pub(super) width: usize,
-    /// Whether no sum can be NaN.
+    /// Whether the inputs are so small that no sum can be NaN. The CPU's plain maximum, which need not
+    /// propagate NaN, is then enough.
     pub(super) is_small: bool,
 }
 
@@ -90,6 +98,7 @@ impl Finish {
             plane[tile.output] = self.rectified(simd, most);
             return;
         }
+
         plane[tile.output] = self.rectified(simd, a);
         if tile.is_wide {
             plane[tile.output + 1] = self.rectified(simd, b);

@@ -3,6 +3,13 @@
 //! Compared with the general kernel for packed filters, it runs a layer of 64 to 256 channels about twice as
 //! fast, and one image through ResNet-18 1.3 times as fast (see "Two specialised kernels" in
 //! `benches/README.md`).
+//!
+//! A call copies each image into a padded buffer, and convolves it by Winograd's algorithm. With few
+//! channels, or values so large that Winograd's transform could overflow, it convolves directly.
+//!
+//! Both kernels output the *channel-blocked* layout, in which one vector of channels is adjacent at each
+//! pixel. Consecutive layers can pass that layout on; otherwise it is converted back to one plane per
+//! channel.
 
 mod direct;
 mod layout;
@@ -189,22 +196,29 @@ impl WithSimd for Convolve<'_> {
         let filters = self.filters;
         let layout = self.layout;
         let channels = filters.filters.shape[1];
+
+        // The layouts of the input, of the kernel's sums, and of the output.
         let beside = |is_blocked| if is_blocked { S::F32_LANES } else { 1 };
         let given = layout.input(beside(filters.blocked[0]));
         let sums = layout.output(S::F32_LANES);
         let wanted = layout.output(beside(filters.blocked[1]));
+
         let is_small = within(self.input, LARGEST[1]) && within(&filters.bias, LARGEST[1]);
         let finish = Finish { relu: filters.relu, pool: filters.pool, width: layout.size[1], is_small };
-        let transformed = filters.transformed.as_deref().filter(|_| is_small);
+        let transformed = if is_small { filters.transformed.as_deref() } else { None };
         let frame = layout.frame(beside(transformed.is_some()));
+
         // The fallback for large magnitudes pads the input in another layout, so it cannot reuse the buffers.
         let is_usual = transformed.is_some() == filters.transformed.is_some();
-        let kept = self.workspace.filter(|_| is_usual && frame.elements(channels) <= KEPT);
-        let left = kept.and_then(|workspace| workspace.try_lock().ok()?.take());
-        let mut workspace = left.unwrap_or_else(|| Workspace {
+        let may_reuse = self.workspace.is_some() && is_usual && frame.elements(channels) <= KEPT;
+        let cache = if may_reuse { self.workspace } else { None };
+        // A concurrent call allocates its own buffers instead of waiting.
+        let reused = cache.and_then(|workspace| workspace.try_lock().ok()?.take());
+        let mut workspace = reused.unwrap_or_else(|| Workspace {
             framed: avec![0.0; frame.elements(channels)],
-            scratch: transformed.map_or_else(|| avec![], |_| winograd::scratch::<S>(channels)),
+            scratch: if transformed.is_some() { winograd::scratch::<S>(channels) } else { avec![] },
         });
+
         let count = filters.bias.len();
         let of_sums = sums.elements(count);
         let of_wanted = wanted.elements(count);
@@ -225,9 +239,13 @@ impl WithSimd for Convolve<'_> {
                 None => direct::convolve(simd, &workspace.framed, layout, filters.plain(), finish, output),
             }
         }
-        if let Some(Ok(mut kept)) = kept.map(Mutex::try_lock) {
-            *kept = Some(workspace);
+
+        if let Some(cache) = cache
+            && let Ok(mut slot) = cache.try_lock()
+        {
+            *slot = Some(workspace);
         }
+
         if filters.blocked[1] {
             return output;
         }

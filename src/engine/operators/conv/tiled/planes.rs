@@ -1,4 +1,7 @@
 //! Memory layouts of an image: planar, or channel-blocked with several channels interleaved at each pixel.
+//!
+//! ONNX tensors are planar, while the kernels for 3x3 filters work on a vector of channels at a time.
+//! [`copy`] converts between the two, and places an image into a padded buffer.
 
 use crate::transpose::transpose;
 
@@ -43,11 +46,14 @@ pub(super) fn copy(input: &[f32], from: Planes, output: &mut [f32], to: Planes, 
         }
         return;
     }
+
+    // One side is planar and the other is blocked, so each row of a block of channels is transposed.
     let beside = from.beside.max(to.beside);
     for first in (0..channels).step_by(beside) {
         let count = beside.min(channels - first);
         for row in 0..height {
-            let (input, output) = (&input[from.at(first, row)..], &mut output[to.at(first, row)..]);
+            let input = &input[from.at(first, row)..];
+            let output = &mut output[to.at(first, row)..];
             if to.beside == 1 {
                 transpose(
                     |position| &input[position * beside..],

@@ -53,7 +53,8 @@ fn tiled(shapes: &Shapes, inputs: &[Tensor; 3], pool: bool, blocked: [bool; 2]) 
     let [x, w, b] = inputs;
     assert!(tiles(w));
     let mut filters = Tiled::new(w.clone().into(), numbers(b));
-    (filters.relu, filters.pool) = (true, pool);
+    filters.relu = true;
+    filters.pool = pool;
     filters.blocked = [blocked[0] && takes_blocks(w), blocked[1]];
     if filters.blocked[0] {
         filters.convolve(shapes, &side_by_side(numbers(x), shapes.batch, shapes.channels, filters.lanes))

@@ -1,6 +1,10 @@
 //! Winograd's minimal filtering algorithm F(2x2, 3x3), following Lavin and Gray, "Fast algorithms for
 //! convolutional neural networks" (CVPR 2016). Four outputs take 16 multiplications per channel instead
 //! of 36. All filters share the input transform, and all channels share the output transform.
+//!
+//! For a 4x4 input patch `d` and a filter `g`, the 2x2 output tile is `A^T m A`, where `m` is the elementwise
+//! product of `G g G^T` and `B^T d B`, summed over the channels. The weights are transformed once, at load.
+//! The input is *channel-blocked*: one vector holds several channels of one pixel.
 
 use aligned_vec::{AVec, avec};
 use pulp::Simd;
@@ -24,7 +28,8 @@ pub(super) fn transformed(weights: &[f32], channels: usize) -> Vec<f32> {
     let mut transformed = Vec::with_capacity(weights.len() / 9 * POSITIONS);
     for filter in weights.chunks_exact(9 * channels) {
         for position in 0..POSITIONS {
-            let (down, right) = (WEIGHT_TRANSFORM[position / 4], WEIGHT_TRANSFORM[position % 4]);
+            let down = WEIGHT_TRANSFORM[position / 4];
+            let right = WEIGHT_TRANSFORM[position % 4];
             transformed.extend(filter.chunks_exact(9).map(|weights| {
                 let factors = (0..9).map(|at| down[at / 3] * right[at % 3]);
                 factors.zip(weights).map(|(factor, &weight)| factor * f64::from(weight)).sum::<f64>() as f32
@@ -58,6 +63,7 @@ pub(super) fn convolve<S: Simd>(
     }
 }
 
+/// Convolves `TILES` tiles at a time.
 #[inline(always)]
 fn in_groups<S: Simd, const TILES: usize>(
     simd: S,
@@ -75,7 +81,9 @@ fn in_groups<S: Simd, const TILES: usize>(
     let positions = output.len() / vectors;
     let (sums, spread) = scratch.split_at_mut(POSITIONS * TILES * WIDE * S::F32_LANES);
     let spread = &mut spread[..input.len() / plane * POSITIONS * TILES * S::F32_LANES];
+
     for tiles in layout.tiles.chunks(TILES) {
+        // Transform the patches into `spread`, laid out as `[channel block, patch position, tile]`.
         let (of_positions, _) = S::as_mut_simd_f32s(spread).0.as_chunks_mut::<TILES>();
         let (of_blocks, _) = of_positions.as_chunks_mut::<POSITIONS>();
         for (block, spread) in of_blocks.iter_mut().enumerate() {
@@ -95,6 +103,7 @@ fn in_groups<S: Simd, const TILES: usize>(
                 }
             }
         }
+
         let mut output = output.chunks_exact_mut(positions);
         for block in blocks {
             if block.bias.len() == S::F32_LANES {
@@ -125,6 +134,8 @@ fn products<'a, S: Simd, const R: usize, const TILES: usize>(
     let (of_positions, _) = of_tiles.as_chunks_mut::<TILES>();
     let sums = &mut of_positions.as_chunks_mut::<POSITIONS>().0[0];
     let of_position = TILES * S::F32_LANES;
+
+    // For each of the 16 patch positions, sum the products over all channels.
     for (position, (sums, weights)) in sums.iter_mut().zip(weights.chunks_exact(channels)).enumerate() {
         let mut held = [[simd.splat_f32s(0.0); R]; TILES];
         let input = input.chunks_exact(POSITIONS * of_position);
@@ -142,6 +153,8 @@ fn products<'a, S: Simd, const R: usize, const TILES: usize>(
         }
         *sums = held;
     }
+
+    // Transform the 4x4 sums of each tile into its 2x2 outputs: first the rows, then the columns.
     for (vector, &bias) in bias.iter().enumerate().take(R) {
         let Some(plane) = output.next() else { return };
         for (number, tile) in tiles.iter().enumerate() {
