@@ -47,15 +47,18 @@ fn measure(model: &Model, sample: &Sample, calls: usize) -> serde_json::Value {
             }
             let now = Instant::now();
             steps[step].1.push((now - start).as_secs_f64() * 1e6);
-            (step, start) = (step + 1, now);
+            step += 1;
+            start = now;
         };
         outputs = model.run_traced(&inputs, finished).expect("it runs");
     }
+
     let mut profile = BTreeMap::<String, f64>::new();
     for (operator, mut times) in steps {
         times.sort_by(f64::total_cmp);
         *profile.entry(operator).or_default() += times[times.len() / 2];
     }
+
     let differences = outputs.iter().zip(&sample.outputs).map(|(given, expected)| {
         let (difference, verdict) = compare(given, expected, Tolerance { rtol: 0.0, atol: f64::MAX });
         verdict.map(|()| difference).expect("outputs of the sample's types and shapes")

@@ -7,7 +7,8 @@
 //! the replica has it.
 //!
 //! ```sh
-//! python3 -m venv rivals && rivals/bin/pip install -r benches/rivals/requirements.txt    # and redis-server 7
+//! # redis-server 7 is needed as well.
+//! python3 -m venv rivals && rivals/bin/pip install -r benches/rivals/requirements.txt
 //! RIVALS_PYTHON=rivals/bin/python cargo bench --features rivals,jemalloc --bench replicated -- --json
 //! ```
 

@@ -16,12 +16,14 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 fn main() -> ExitCode {
     share_one_arena();
+
     if embergrid_base::mutant::BUILT_IN {
         eprintln!(
             "embergrid: built with the feature `mutants`, which is for the simulator alone: it does not start"
         );
         return ExitCode::FAILURE;
     }
+
     match Cli::from_arguments(std::env::args_os()) {
         Ok(cli) => {
             #[cfg(not(feature = "jemalloc"))]
@@ -34,7 +36,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Has everything that does not use [`ALLOCATOR`] share one arena of glibc's. It is little, and an arena for
+/// Makes all allocations that bypass [`ALLOCATOR`] share one arena of glibc's. They are few, and an arena for
 /// each thread would take 64 MiB of address space, which `ulimit -v` may limit.
 fn share_one_arena() {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]

@@ -200,9 +200,12 @@ fn imported(code: &str) -> Vec<(String, String)> {
             follow(&code[at + "crate::".len()..], "crate", &mut found);
         }
     }
+
     for (at, _) in code.match_indices("embergrid_") {
         let named = word(&code[at..]);
-        if let Some(rest) = code[at + named.len()..].strip_prefix("::").filter(|_| is_start(code, at)) {
+        if let Some(rest) = code[at + named.len()..].strip_prefix("::")
+            && is_start(code, at)
+        {
             follow(rest, named.trim_start_matches("embergrid_"), &mut found);
         }
     }

@@ -71,8 +71,10 @@ impl Variant {
     /// Further lines under `[features]` of the binding. Without context, the model reads as many columns of
     /// the payment.
     pub(crate) fn bound_inputs(self) -> String {
-        let inputs = INPUTS.iter().filter(|_| self != Self::Plain);
-        inputs.map(|(input, column)| format!("{input} = '{column}'")).collect::<Vec<_>>().join("\n")
+        if self == Self::Plain {
+            return String::new();
+        }
+        INPUTS.iter().map(|(input, column)| format!("{input} = '{column}'")).collect::<Vec<_>>().join("\n")
     }
 }
 

@@ -23,7 +23,8 @@
 //! ```sh
 //! cargo bench --bench failover -- --kills 50 --json
 //! cargo bench --bench failover -- --rows 10000000 --rounds 3
-//! EMBERGRID_NODE__BACKUP_COUNT=2 EMBERGRID_NODE__MIN_IN_SYNC=2 cargo bench --bench failover    # as the compose cluster
+//! # As the compose cluster:
+//! EMBERGRID_NODE__BACKUP_COUNT=2 EMBERGRID_NODE__MIN_IN_SYNC=2 cargo bench --bench failover
 //! ```
 
 mod clock;

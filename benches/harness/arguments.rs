@@ -46,7 +46,10 @@ impl Arguments {
                 "--kills" => read.kills = words.next().and_then(|n| n.parse().ok()).expect("--kills N"),
                 "--rows" => read.rows = Some(words.next().and_then(|n| n.parse().ok()).expect("--rows N")),
                 "--moves" => read.moves = words.next().and_then(|n| n.parse().ok()).expect("--moves N"),
-                "--quick" => (read.rounds, read.divisor) = (1, 10),
+                "--quick" => {
+                    read.rounds = 1;
+                    read.divisor = 10;
+                }
                 "--bench" => {}
                 other => panic!(
                     "unknown argument {other}: known are --json, --markdown, --rounds N, --kills N, --moves N, --rows N, --quick"

@@ -219,8 +219,11 @@ impl Drop for Server {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
+
         // Where a bench fails, the folder says why.
-        if let Some(folder) = self.folder.take_if(|_| std::thread::panicking()) {
+        if std::thread::panicking()
+            && let Some(folder) = self.folder.take()
+        {
             eprintln!(
                 "the server at port {} leaves its log and data in {}",
                 self.port,

@@ -51,7 +51,7 @@ impl Profile {
     /// The count of an event in all calls of a method of the grid.
     pub(crate) fn inclusive(&self, method: &str, event: &str) -> u64 {
         let lines: Vec<_> = self.0.lines().collect();
-        let name: _ = format!("Grid::{method}");
+        let name = format!("Grid::{method}");
         let events = lines.iter().find(|line| line.starts_with("events:")).expect("the header names them");
         let column = events.split(' ').position(|name| name == event).expect("a known event");
         let calls = lines.windows(3).filter(|call| call[0].starts_with("cfn=") && call[0].ends_with(&name));

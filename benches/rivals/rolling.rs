@@ -73,15 +73,19 @@ impl Application {
         };
         let rows = payments.iter().zip(&features);
         let scores = self.model.score(rows.map(|(payment, features)| inputs(payment, *features)));
+
         let mut pipeline = redis::pipe();
         pipeline.cmd("MSET");
         for ((payment, features), score) in payments.iter().zip(&features).zip(&scores) {
             pipeline.arg(payment.id).arg(row(payment, features, *score));
         }
-        for Payment { card, event, .. } in payments.iter().filter(|_| self.build == Build::Usual) {
-            add_event(&mut pipeline, card, event, WEEK_MS);
+        if self.build == Build::Usual {
+            for Payment { card, event, .. } in payments {
+                add_event(&mut pipeline, card, event, WEEK_MS);
+            }
         }
         pipeline.exec_async(connection).await.expect("redis-server answers");
+
         self.scores.borrow_mut().extend(scores);
     }
 

@@ -35,12 +35,13 @@ pub(crate) fn binding(map: &str, features: &str) -> String {
 /// them.
 pub(crate) fn pack(payment: &Payment, schema: &Schema, is_derived: bool) -> Result<(Key, Bytes)> {
     let Payment { id, card, event, device, others, features } = payment;
-    let brought = features.iter().filter(|_| !is_derived);
+    let brought = if is_derived { &[][..] } else { &features[..] };
     let values = [Scalar::Str(card), Scalar::Timestamp(Timestamp(event.time)), Scalar::F64(event.amount)]
         .into_iter()
         .chain([event.merchant, event.country, *device].map(Scalar::I32))
         .chain(others.map(Scalar::F32))
-        .chain(brought.map(|value| if value.is_nan() { Scalar::Null } else { Scalar::F64(*value) }));
+        .chain(brought.iter().map(|value| if value.is_nan() { Scalar::Null } else { Scalar::F64(*value) }));
+
     let mut row = Builder::new(schema);
     for (column, value) in values.enumerate() {
         row.set(column, value)?;
@@ -74,9 +75,11 @@ pub(crate) async fn put(map: &Map, rows: &[(Key, Bytes)]) -> Vec<Put> {
 /// client writes the 12 features.
 pub(crate) fn schema(map: &str, samples: &Samples, rolling: Option<&str>) -> String {
     let others = samples.others.iter().map(|name| format!("{{ name = '{name}', type = 'f32' }},"));
-    let brought = windows::NAMES.iter().filter(|_| rolling.is_none());
-    let brought = brought.map(|(name, _)| format!("{{ name = '{name}', type = 'f64', nullable = true }},"));
+    let brought = if rolling.is_some() { &[][..] } else { &windows::NAMES[..] };
+    let brought =
+        brought.iter().map(|(name, _)| format!("{{ name = '{name}', type = 'f64', nullable = true }},"));
     let columns: String = others.chain(brought).collect();
+
     let section = |features| format!("[rolling]\nentity = 'card'\ntime = 'time'\nfeatures = [{features}]");
     let rolling = rolling.map(section).unwrap_or_default();
     format!(

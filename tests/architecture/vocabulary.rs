@@ -101,7 +101,7 @@ fn comment_openings(source: &str) -> Vec<(usize, &str)> {
     let mut in_comment = false;
     for (number, line) in (1..).zip(source.lines()) {
         let comment = line.trim_start().strip_prefix("//");
-        if let Some(text) = comment.filter(|_| !in_comment) {
+        if !in_comment && let Some(text) = comment {
             openings.push((number, words(text.trim_start_matches(['/', '!', ' '])).next().unwrap()));
         }
         in_comment = comment.is_some();

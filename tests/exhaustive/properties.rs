@@ -113,8 +113,9 @@ fn do_prefixes_agree(state: &State) -> bool {
 fn leader<'a>(grid: &Grid, state: &'a State) -> Option<&'a Replica> {
     let present = state.control.present();
     let node = usize::from(present.primary?);
-    let replica = state.replica(node).filter(|replica| replica.configuration.epoch == present.epoch);
-    replica.filter(|_| state.serves(node, grid))
+    let replica = state.replica(node)?;
+    let is_leader = replica.configuration.epoch == present.epoch && state.serves(node, grid);
+    is_leader.then_some(replica)
 }
 
 /// A primary serves that took over from another one's silence or end.

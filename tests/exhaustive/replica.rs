@@ -149,6 +149,7 @@ impl Replica {
             }
             role => role,
         };
+
         let committed = self.committed;
         self.role = match (place, role) {
             (Place::InSync, Role::Primary(mut tenure)) => {
@@ -168,8 +169,10 @@ impl Replica {
             // What is not filled must not count as filled, and no replica is ever taken in again.
             _ => Role::Outside,
         };
+
         if self.role == Role::Outside {
-            (self.log, self.committed) = (Log::default(), 0);
+            self.log = Log::default();
+            self.committed = 0;
         }
     }
 

@@ -259,7 +259,8 @@ impl State {
                 Some(Variant::ChecksAnotherTenure) => self.nodes[node].is_none(),
                 _ => tenure.map(|tenure| tenure.began) != self.stale_reads[node],
             };
-            let mut read = self.stale_reads[node].filter(|_| !has_ended);
+
+            let mut read = if has_ended { None } else { self.stale_reads[node] };
             if let Some(replica) = self.replica(node)
                 && let Some(tenure) = tenure
                 && (tenure.has_begun || grid.variant == Some(Variant::ReadsBeforeLease))
@@ -341,9 +342,11 @@ fn is_over_by(grantor: usize, peer: Option<&Peer>, node: usize) -> bool {
 impl Replica {
     /// Whether the end of a proposal's copy would still tell it something.
     fn waits_for(&self, proposal: &Proposal) -> bool {
-        let Some(tenure) = self.tenure().filter(|_| self.configuration.epoch == proposal.epoch) else {
+        let Some(tenure) = self.tenure() else { return false };
+        if self.configuration.epoch != proposal.epoch {
             return false;
-        };
+        }
+
         match proposal.step {
             Step::Admit(node) => {
                 tenure.peers[node].is_some_and(|peer| matches!(peer.standing, Standing::Proposed { .. }))

@@ -58,7 +58,7 @@ fn no_native_kernel_runs_in_place_of_burn() {
     // support.
     let files = files.filter(|file| !file.ends_with("knn_imputed_whole/model.onnx"));
     let files: Vec<_> = files.collect();
-    let expected: _ = always_on_burn();
+    let expected = always_on_burn();
     for backend in burn_backends() {
         let mut seen = BTreeSet::new();
         for file in &files {

@@ -28,7 +28,8 @@ pub(crate) fn holds(op: &Op, before: Option<&Record>) -> bool {
 /// Whether the answer shows the row as it was, if that was asked for.
 pub(crate) fn old_is(outcome: &Outcome, op: &Op, before: Option<&Record>) -> bool {
     let wanted = matches!(op, Op::Put { want_old: true, .. } | Op::Remove { want_old: true, .. });
-    outcome.old.as_ref() == before.filter(|_| wanted)
+    let expected = if wanted { before } else { None };
+    outcome.old.as_ref() == expected
 }
 
 /// Whether a row has a score. A refusal is none.

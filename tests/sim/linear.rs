@@ -236,7 +236,9 @@ impl Versions {
             if applied && matches!(seen.what, What::Write(Op::Put { .. } | Op::Update(_))) {
                 versions.told.extend(version);
             }
-            for version in [version, old, expected(&seen.what).filter(|_| applied)].into_iter().flatten() {
+
+            let replaced = if applied { expected(&seen.what) } else { None };
+            for version in [version, old, replaced].into_iter().flatten() {
                 *versions.seen_by.entry(version).or_default() |= 1 << at;
             }
         }

@@ -96,6 +96,7 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
         switch(chosen.first().copied());
         return exit(seeds::run(arguments, &arguments.plan(), arguments.from, seeds));
     }
+
     // A mutant may well make the product panic: that is a way to be caught.
     std::panic::set_hook(Box::new(|_| {}));
     let mut recorded: BTreeMap<String, String> =
@@ -109,12 +110,16 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
         println!("{}", describe(mutant, &verdict, arguments.json));
         match verdict {
             Ok(Caught { seed, changes_trace, .. }) => {
-                (passed, traced) = (passed + 1, traced + usize::from(changes_trace));
+                passed += 1;
+                if changes_trace {
+                    traced += 1;
+                }
                 recorded.insert(mutant.name(), seed.to_string());
             }
             Err(_) => failed += 1,
         }
     }
+
     if arguments.record {
         recorded.retain(|name, _| Mutant::ALL.iter().any(|mutant| mutant.name() == *name));
         std::fs::write(RECORD, serde_json::to_string_pretty(&recorded).unwrap() + "\n").unwrap();

@@ -69,7 +69,8 @@ impl Search {
             if let Err(failure) = attempt(self.seed, &plan)
                 && words(&failure.broken) == self.words
             {
-                (self.plan, self.failure) = (plan, failure);
+                self.plan = plan;
+                self.failure = failure;
                 return true;
             }
         }
@@ -93,7 +94,10 @@ impl Search {
             });
             match found {
                 // Of those, some may not have come to pass.
-                true => (kept, parts) = (self.numbers(), 2.max(parts - 1)),
+                true => {
+                    kept = self.numbers();
+                    parts = 2.max(parts - 1);
+                }
                 false if size == 1 => return,
                 false => parts = kept.len().min(parts * 2),
             }

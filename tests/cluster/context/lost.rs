@@ -81,7 +81,8 @@ async fn a_lost_partition_gives_nulls_and_gets_its_events_after_a_reset() {
     let puts = map.put_all([(3, row(merchant, lost_payer)), (4, row(merchant, payer))]).await.unwrap();
     assert_eq!(Vec::from_iter(puts.into_iter().map(|put| put.unwrap().missed)), [true, false]);
     let mut batch = json!([row(merchant, lost_payer), row(merchant, payer)]);
-    (batch[0]["id"], batch[1]["id"]) = (json!(5), json!(6));
+    batch[0]["id"] = json!(5);
+    batch[1]["id"] = json!(6);
     let (code, answer) =
         json_of(&cluster.nodes[0].address, "POST", "/v1/maps/payments/rows", &batch.to_string()).await;
     assert_eq!(

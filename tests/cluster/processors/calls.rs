@@ -25,6 +25,7 @@ async fn a_token_bucket_admits_exactly_its_capacity_through_a_failover() {
     let client = patient_client(&cluster).await;
     deploy(&client, "token-bucket").await;
     let buckets = client.map("buckets").await.unwrap();
+
     let answered = AtomicUsize::new(0);
     let partition = cluster.grid(0).partition_of(&"c-17".into_key().unwrap());
     let primary = (0..3).find(|node| cluster.grid(*node).is_here(partition)).unwrap();
@@ -32,13 +33,14 @@ async fn a_token_bucket_admits_exactly_its_capacity_through_a_failover() {
         let verdict =
             invoke(&buckets, "c-17", "token-bucket", json!({ "capacity": CAPACITY })).await.unwrap();
         answered.fetch_add(1, Relaxed);
-        verdict["remaining"].as_u64().filter(|_| verdict["admitted"] == true)
+        if verdict["admitted"] == true { verdict["remaining"].as_u64() } else { None }
     };
     let kill = async {
         cluster.wait_until("some calls are answered", |_| answered.load(Relaxed) >= 500).await;
         cluster.kill(primary);
     };
     let (verdicts, ()) = tokio::join!(join_all((0..CALLS).map(take)), kill);
+
     let mut remaining = Vec::from_iter(verdicts.into_iter().flatten());
     remaining.sort_unstable();
     assert_eq!(remaining, Vec::from_iter(0..CAPACITY));

@@ -73,7 +73,9 @@ impl Partition {
 
     /// Begins an epoch. A promoted third replica sends its log at once, with an entry of its own.
     pub(super) fn configure(&mut self, holder: Holder) {
-        (self.epoch, self.holder) = (self.epoch + 1, holder);
+        self.epoch += 1;
+        self.holder = holder;
+
         if let (Holder::Third, Some(third)) = (holder, self.third) {
             let mut log = self.primary.log.prefix(third);
             log.push(self.epoch);
@@ -82,7 +84,8 @@ impl Partition {
     }
 
     pub(super) fn adopt_at_primary(&mut self, epoch: u8) {
-        (self.primary.epoch, self.primary.is_confirmed) = (epoch, false);
+        self.primary.epoch = epoch;
+        self.primary.is_confirmed = false;
         if self.primary_in(epoch) == Holder::Sender {
             self.send_frame();
         }
@@ -117,7 +120,8 @@ impl Partition {
                 }
             }
             Frame::Prepared { epoch, upto } if epoch == primary.epoch => {
-                (primary.acked, primary.is_confirmed) = (primary.acked.max(upto), true);
+                primary.acked = primary.acked.max(upto);
+                primary.is_confirmed = true;
             }
             _ => {}
         }

@@ -116,7 +116,8 @@ impl Receiver {
         self.statuses[partition] = status;
         self.pending.retain(|entry| entry.partition != partition);
         if link.has(Variant::DropsTailAtDetach) {
-            (backup.log, backup.matched) = (backup.log.prefix(backup.applied), backup.applied);
+            backup.log = backup.log.prefix(backup.applied);
+            backup.matched = backup.applied;
         }
     }
 

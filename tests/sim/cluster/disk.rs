@@ -52,15 +52,21 @@ struct Inode {
 impl State {
     /// Each name and each sector that was not synced is kept or not, in any order.
     pub(crate) fn lose_power(&mut self, dice: &mut Dice) {
-        (self.boot, self.copy) = (self.boot + 1, None);
+        self.boot += 1;
+        self.copy = None;
+
         let files: Vec<File> = self.names.keys().chain(self.synced_names.keys()).copied().collect();
-        for file in files.into_iter().filter(|_| dice.percent(30)) {
+        for file in files {
+            if !dice.percent(30) {
+                continue;
+            }
             match self.names.get(&file) {
                 Some(inode) => self.synced_names.insert(file, *inode),
                 None => self.synced_names.remove(&file),
             };
         }
         self.names = self.synced_names.clone();
+
         for Inode { bytes, synced, .. } in
             self.inodes.iter_mut().filter(|inode| inode.synced < inode.bytes.len())
         {
@@ -90,7 +96,8 @@ impl State {
 
     /// It has free space, and responds.
     pub(crate) fn mend(&mut self) {
-        (self.is_full, self.hangs) = (false, false);
+        self.is_full = false;
+        self.hangs = false;
     }
 
     /// Flips a bit of some file, or removes it.

@@ -107,9 +107,12 @@ impl Shop {
     /// Sets a label, perhaps again, or takes it back. A few reversals also try to change the loss that the
     /// label has fixed.
     fn label(&mut self, desk: &mut Desk<'_>, schema: &Arc<Schema>) -> Option<(Key, Op)> {
-        let again = self.labelled.take().filter(|_| desk.dice.percent(50));
-        let key = again.or_else(|| Some(self.any(desk)?.0.clone()))?;
+        let key = match self.labelled.take() {
+            Some(previous) if desk.dice.percent(50) => previous,
+            _ => self.any(desk)?.0.clone(),
+        };
         self.labelled = Some(key.clone());
+
         let patcher = Patcher::new(schema.clone()).unwrap();
         let column = schema.column("is_fraud")?;
         let mut values = Builder::new(patcher.schema());
@@ -117,6 +120,7 @@ impl Shop {
         let loss = schema.column("loss")?;
         values.set(column, Scalar::Bool(is_fraud)).unwrap();
         values.set(loss, Scalar::I64(is_fraud.into())).unwrap();
+
         let assigned = if is_fraud || desk.dice.percent(15) { &[column, loss][..] } else { &[column] };
         let (key, patch) = patcher.patch(key, assigned, values.finish().unwrap()).unwrap();
         Some((key, Op::Patch(patch)))

@@ -36,14 +36,17 @@ impl Work for Terminal {
         let Desk { dice, view, oracles, span_us } = desk;
         if self.left == 0 {
             let cards = if dice.percent(85) { BUSY_CARDS } else { BUSY_CARDS + QUIET_CARDS };
-            (self.slot, self.left) = (dice.below(cards), dice.between(2, 5));
+            self.slot = dice.below(cards);
+            self.left = dice.between(2, 5);
         }
         self.left -= 1;
         let card = oracles.turns.key(self.slot, OPS_A_CARD);
+
         // A repeat states another time, as a retry would that reads its clock again.
         let repeated = self.last.filter(|(_, payment)| payment.card == card && dice.percent(12));
         let id = repeated.map_or_else(|| dice.below(KEYS_A_CARD) as i64, |(id, _)| id);
         let key = Key::new(KeyRef::I64(id), Some(card.to_string().as_bytes())).unwrap();
+
         // Its clock is set by the partition's.
         let now = oracles.of(oracles.partition_of(&key)).timeline().entries.last()?.time;
         let now = now.known().unwrap_or(clock::elapsed(span_us.0));

@@ -18,13 +18,17 @@ impl World {
     /// The streams of a primary hang until its backups are removed. Soon it is cut off.
     pub(super) fn strand(&mut self, dice: &mut Dice) -> Option<String> {
         let any = PartitionId(dice.below(u64::from(PARTITIONS)) as u16);
-        let primaries = self.control.latest().configurations().iter().filter_map(|held| held.primary_node());
-        let leader = self.control.leader.filter(|_| dice.percent(35));
-        let leading_primary = leader.filter(|leader| primaries.clone().any(|node| node == *leader));
-        let node = match leading_primary {
-            Some(node) => node,
-            None => self.control.latest().configuration(any)?.primary_node()?,
+        let mut primaries =
+            self.control.latest().configurations().iter().filter_map(|held| held.primary_node());
+        let node = if let Some(leader) = self.control.leader
+            && dice.percent(35)
+            && primaries.any(|node| node == leader)
+        {
+            leader
+        } else {
+            self.control.latest().configuration(any)?.primary_node()?
         };
+
         let hangs_us = dice.between(450_000, 1_500_000);
         let alone_us = dice.between(1_000_000, 4_000_000);
         self.network.hang(node, self.now_us + hangs_us + alone_us);
@@ -40,19 +44,24 @@ impl World {
         }
         self.seen.stranded += 1;
         let mut dice = Dice::new(roll);
+
         let leader = self.control.leader.filter(|leader| *leader != node);
         // Whoever leads may be cut off together with it, and goes on granting it leases as long as it may.
-        let company = leader.filter(|_| dice.percent(25));
+        let company = if leader.is_some() && dice.percent(25) { leader } else { None };
         for other in self.nodes().filter(|other| Some(*other) != company) {
             self.cut_link(node.into(), other.into(), for_us);
-            if let Some(company) = company.filter(|_| other != node) {
+            if other != node
+                && let Some(company) = company
+            {
                 self.cut_link(company.into(), other.into(), for_us);
             }
         }
+
         let client = self.any_client(&mut dice);
         for other in self.nodes().filter(|other| *other != node) {
             self.cut_link(Place::Client(client), other.into(), for_us);
         }
+
         match dice.below(4) {
             0 => self.after(dice.below(100_000), Event::Elect),
             1 | 2 => self.ambush = Some(Ambush::Glimpse { for_us: dice.between(60_000, 300_000) }),

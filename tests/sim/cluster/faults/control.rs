@@ -77,7 +77,9 @@ impl World {
 
     /// A row was looked up at a node.
     pub(in crate::cluster) fn ambush_read(&mut self, node: NodeId) {
-        if let Some(Ambush::Stall { pause_us }) = self.ambush.filter(|_| !self.is_calm) {
+        if !self.is_calm
+            && let Some(Ambush::Stall { pause_us }) = self.ambush
+        {
             self.ambush = None;
             self.seen.stalled_reads += 1;
             let said = self.stand_still(node, pause_us);

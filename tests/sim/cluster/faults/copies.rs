@@ -73,12 +73,13 @@ impl World {
                 let is_here = |replica: &Replica| replica.node == machine.node;
                 let core = machine.process.as_ref().and_then(|process| process.core(partition));
                 // Until the node starts again, the admission of its learner may be under way.
-                let learners = held.learners.iter().filter(|_| machine.process.is_none());
+                let learners = if machine.process.is_none() { &held.learners[..] } else { &[] };
                 !held.in_sync.iter().chain(&held.eligible).chain(learners).any(is_here)
                     || core.is_some_and(|core| core.is_verified())
             };
             machine.is_behind = !(0..).map(PartitionId).zip(catalog.configurations()).all(is_verified);
         }
+
         self.machines.iter().any(|machine| machine.is_behind)
     }
 }

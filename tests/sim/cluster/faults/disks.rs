@@ -16,6 +16,7 @@ impl World {
         let node = self.any_node(dice);
         let disk = self.machine(node).disk.clone();
         let may_damage = self.plan.damages(self.seed);
+
         let what = match dice.below(100) {
             0..35 => return Some(self.blackout(dice)),
             35..50 => {
@@ -23,7 +24,8 @@ impl World {
                 let hangs = dice.percent(30);
                 let for_us = dice.between(50_000, longest_us);
                 let mut disk = disk.0.lock();
-                (disk.hangs, disk.is_full) = (hangs, !hangs);
+                disk.hangs = hangs;
+                disk.is_full = !hangs;
                 self.after(for_us, Event::FreeDisk(node));
                 format!("{} for {for_us} us", if hangs { "hangs" } else { "is full" })
             }
@@ -74,7 +76,7 @@ impl World {
         self.end(node);
         let roll = self.dice.roll();
         let back_us = self.dice.between(20_000, 1_000_000);
-        if roll % 2 == 0 {
+        if roll.is_multiple_of(2) {
             self.cut_power(node, roll);
         }
         self.after(back_us, Event::PowerOn(node));

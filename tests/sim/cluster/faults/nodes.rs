@@ -38,14 +38,18 @@ impl World {
         if others.is_empty() {
             return None;
         }
+
         let first = dice.below(others.len() as u64) as usize;
         others.rotate_left(first);
         let other = others[0];
+
         let after_us = dice.between(5_000, 200_000);
         let back_us = dice.between(50_000, 2_000_000);
         self.cut_way(node.into(), other.into(), after_us);
         self.after(after_us, Event::Crash { node, back_us });
-        if let Some(third) = others.get(1).filter(|_| dice.percent(60)) {
+        if let Some(third) = others.get(1)
+            && dice.percent(60)
+        {
             self.cut_way(other.into(), (*third).into(), after_us + dice.between(300_000, 1_500_000));
         }
         Some(format!("cut from node {node} to node {other}, and soon node {node} crashes"))
@@ -140,6 +144,7 @@ impl World {
         if machine.life != life {
             return Ok(());
         }
+
         // One that is about to start ends as well, when it has.
         let is_safe = machine.process.as_ref().is_some_and(|process| process.catalog().is_safe_to_stop(node));
         let waits = !is_safe && (self.now_us < until_us || self.plan.only_moves);
@@ -147,13 +152,15 @@ impl World {
             self.after(50_000, Event::Stop { node, life, until_us, back_us });
             return Ok(());
         }
-        if let Some(process) = machine.process.as_ref().filter(|_| is_safe) {
+
+        if is_safe && let Some(process) = &machine.process {
             restarts::stops(process.catalog(), node)?;
         }
         self.seen.drained += u64::from(is_safe);
         if self.plan.only_moves {
             return Ok(());
         }
+
         if let Some(restart) = self.control.latest().restart.filter(|restart| restart.node == node) {
             self.order(Command::FailNode { node, incarnation: restart.incarnation });
         }

@@ -81,8 +81,12 @@ impl Ledger {
     /// A job makes a copy missing only if it came from an erased entity.
     fn check_copies(&mut self, old: RowRef<'_>, new: RowRef<'_>) -> Verdict {
         for name in ["card_first", "device_last", "shop_first", "fraud_last"] {
-            let lost = value(old, name).as_str().filter(|_| new.lacks(new.schema().column(name).unwrap()));
-            for id in visits::addresses_in(lost.unwrap_or_default().as_bytes()) {
+            let Some(copy) = value(old, name).as_str() else { continue };
+            if !new.lacks(new.schema().column(name).unwrap()) {
+                continue;
+            }
+
+            for id in visits::addresses_in(copy.as_bytes()) {
                 self.erased_copies += 1;
                 ensure(self.visits.get(&id).is_none_or(|entities| self.is_asked(*entities)), || {
                     format!("nobody has asked to erase `{name}` of {old:?}")

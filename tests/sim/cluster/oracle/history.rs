@@ -148,10 +148,12 @@ impl History {
         if self.generation == Generation::default() {
             self.generation = entry.position.generation;
         }
+
         let timeline = self.timelines.entry(entry.position.generation).or_default();
         let seq = entry.position.seq;
         let last = timeline.last().unwrap_or_default().seq;
-        match timeline.upto(seq).last().filter(|_| seq <= last) {
+        let published = if seq <= last { timeline.upto(seq).last() } else { None };
+        match published {
             Some(first) if Arc::ptr_eq(first, entry) => Ok(()),
             Some(first) => ensure(first == entry, || format!("committed are both {first:?} and {entry:?}")),
             None => {

@@ -128,7 +128,9 @@ impl Ledger {
         let card = Payment::of(row).card;
         let event = time_and_values(row);
         let newest = self.cards.get_mut(&card).filter(|newest| newest.key.as_deref() == Some(key))?;
-        newest.key.take_if(|_| is_removal);
+        if is_removal {
+            newest.key = None;
+        }
         (std::mem::replace(&mut newest.shown.event, event) != event).then_some(card)
     }
 

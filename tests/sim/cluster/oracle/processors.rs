@@ -34,12 +34,16 @@ impl Ledger {
             let selected = rows.iter().filter(|((map, _), row)| is_selected(view, *map, row));
             self.owed.entry(*job).or_insert_with(|| selected.map(|(key, _)| key.clone()).collect());
         }
+
         for (map, old, new) in entry.changes.iter().filter_map(Change::row) {
-            if let Some(old) = old.filter(|_| new.is_none_or(|new| !is_selected(view, map, new))) {
+            if let Some(old) = old
+                && new.is_none_or(|new| !is_selected(view, map, new))
+            {
                 let key = (map, old.key().to_vec());
                 self.owed.values_mut().for_each(|owed| _ = owed.remove(&key));
             }
         }
+
         let Some((step, key)) = job_write(view, entry) else { return Ok(()) };
         ensure(self.updated.entry(step).or_default().insert(key), || {
             format!("a job adds {step} again: {entry:?}")

@@ -22,6 +22,7 @@ pub(super) fn check(of: &Timeline, change: &Change) -> Verdict {
     let Some(plan) = view.bindings.first().and_then(|binding| binding.reasons.as_ref()) else {
         return Ok(());
     };
+
     let read = |record: &Record| grid::read(&of.view, map, record.value());
     let mark_and_reasons = |record: &Record| {
         let row = RowRef::new(view.map.schema().unwrap(), record.value()).unwrap();
@@ -30,6 +31,7 @@ pub(super) fn check(of: &Timeline, change: &Change) -> Verdict {
             row.value(plan.column).as_str().map(str::to_owned),
         )
     };
+
     let amount = read(new).0;
     let revision = new.lineage().next().map(|from| from.revision);
     let expected = match old {
@@ -42,14 +44,15 @@ pub(super) fn check(of: &Timeline, change: &Change) -> Verdict {
             // These reasons are nothing but a quoted input, which a job may have erased.
             let is_stale =
                 RowRef::new(view.map.schema().unwrap(), new.value()).unwrap().is_stale(plan.score.column);
-            (
-                None,
-                mark_and_reasons(old).0.filter(|_| !is_stale).map(|revision| grid::reasons(amount, revision)),
-            )
+            let owed = mark_and_reasons(old).0;
+            let reasons = if is_stale { None } else { owed.map(|revision| grid::reasons(amount, revision)) };
+            (None, reasons)
         }
         Some(old) if is_scored(old) && read(old).0 == amount => mark_and_reasons(old),
-        _ => (revision.filter(|_| is_scored(new) && amount < grid::EXPLAINED_BELOW), None),
+        _ if revision.is_some() && is_scored(new) && amount < grid::EXPLAINED_BELOW => (revision, None),
+        _ => (None, None),
     };
+
     let found = mark_and_reasons(new);
     ensure(found == expected, || format!("mark and reasons are {found:?}, not {expected:?}"))
 }

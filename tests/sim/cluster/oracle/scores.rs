@@ -47,22 +47,25 @@ pub(super) fn check(of: &Timeline, map: MapId, record: &Record) -> Verdict {
     let view = of.view.maps.get(&map).ok_or("a row of no map")?;
     let (amount, score) = grid::read(&of.view, map, record.value());
     let lineage: Vec<_> = record.lineage().collect();
-    let Some(binding) = view.bindings.first().filter(|_| !record.unscored() && !of.is_pending(map, record))
-    else {
+
+    let has_score = !view.bindings.is_empty() && !record.unscored() && !of.is_pending(map, record);
+    if !has_score {
         let lenient = view.bindings.is_empty()
             || [grid::LENIENT, grid::LATER, payments::MAP, purchases::MAP].contains(&view.map.name.as_str())
             || of.is_orders(map)
             || view.map.name == readings::MAP && view.rolling.is_some();
         return ensure(lenient && score.is_none() && lineage.is_empty(), || "a score from nowhere".into());
-    };
+    }
+
     let row = || RowRef::new(view.map.schema().unwrap(), record.value()).unwrap();
     let input = match view.map.name.as_str() {
         payments::MAP => payments::model_input(row()),
         purchases::MAP => purchases::model_input(row()),
         _ => Some(amount),
     };
-    let binding = rollouts::serving(view, record).unwrap_or(binding);
+    let binding = rollouts::serving(view, record).unwrap_or(&view.bindings[0]);
     let version = input.map_or(Lineage::REFUSED, |_| binding.model.version);
+
     let fits = matches!(lineage[..], [one] if one.binding == binding.id && one.model_version == version);
     let fits = fits
         && lineage[0].revision == input.map_or(0, |_| binding.revision)

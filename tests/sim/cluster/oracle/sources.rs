@@ -53,11 +53,15 @@ impl Ledger {
             // The oracle of the origin judges these.
             return Ok(());
         }
+
         let row = new.map(|new| RowRef::new(of.schema().unwrap(), new.value()).unwrap());
-        if let Some(row) = row.filter(|_| of.name == LETTERS) {
+        if of.name == LETTERS
+            && let Some(row) = row
+        {
             let letter = (text(row, "split"), text(row, "offset"));
             return ensure(self.letters.insert(letter), || format!("a second dead letter: {row:?}"));
         }
+
         ensure(new.is_some() || !of.is_event_map(), || format!("a source removes an event: {entry:?}"))?;
         self.note_writer(entry, old, new);
         if entry.answered.is_none()
@@ -66,9 +70,11 @@ impl Ledger {
         {
             self.follow(entry, row)?;
         }
-        let Some(event) = row.filter(|_| old.is_none() && view.maps[&map].rolling.is_some()) else {
+
+        let Some(event) = row else { return Ok(()) };
+        if old.is_some() || view.maps[&map].rolling.is_none() {
             return Ok(());
-        };
+        }
         let count = self.events.entry(readings::sensor(event)).or_default();
         *count += 1;
         ensure(number(event, EARLIER) == Some((*count - 1) as f64), || {
@@ -78,7 +84,9 @@ impl Ledger {
 
     fn note_writer(&mut self, entry: &Entry, old: Option<&Record>, new: Option<&Record>) {
         let key = Key::from_packed(new.or(old).unwrap().key()).unwrap();
-        if let Some((split, _, offset)) = watermarks(entry).next().filter(|_| new.is_some()) {
+        if new.is_some()
+            && let Some((split, _, offset)) = watermarks(entry).next()
+        {
             self.swept.remove(&key);
             self.writers.entry(key).or_default().push((split, offset));
         } else {
@@ -245,17 +253,18 @@ impl Oracles {
         partition: PartitionId,
         entry: &Entry,
     ) -> Verdict {
-        let Some((id, _, offset)) = watermarks(entry).next().filter(|_| !self.outlived.contains(&partition))
-        else {
+        let Some((id, _, offset)) = watermarks(entry).next() else { return Ok(()) };
+        if self.outlived.contains(&partition) {
             return Ok(());
-        };
-        let time_here = |record: &topic::Record| {
-            record
-                .event_us()
-                .filter(|_| matches!(&record.content, Content::Valid(write) if write.partition == partition))
+        }
+
+        let time_here = |record: &topic::Record| match &record.content {
+            Content::Valid(write) if write.partition == partition => record.event_us(),
+            _ => None,
         };
         let Some(time) = topic.log(&source.splits[&id]).at(offset).and_then(time_here) else { return Ok(()) };
         let Some(timeline) = self.of(partition).of(entry.position.generation) else { return Ok(()) };
+
         let mut known = source.splits.iter().take(source.splits.range(..id).count().max(2));
         known.try_for_each(|(other, split)| {
             let next = topic.log(split).after(watermark(timeline, *other, split)).iter().find_map(time_here);

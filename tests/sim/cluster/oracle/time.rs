@@ -15,8 +15,13 @@ pub(crate) fn check(entry: &Entry, sent: Option<Timestamp>, now: Timestamp) -> V
     ensure(entry.time.0 <= now.0 + SLACK_MS, || {
         format!("it is {now}, and an entry has the time {}", entry.time)
     })?;
-    let Some(sent) = sent.filter(|_| entry.changes.iter().any(is_dated)) else { return Ok(()) };
-    ensure(sent.0 - SLACK_MS <= entry.time.0, || format!("a write of {sent} is dated {}", entry.time))
+
+    if let Some(sent) = sent
+        && entry.changes.iter().any(is_dated)
+    {
+        ensure(sent.0 - SLACK_MS <= entry.time.0, || format!("a write of {sent} is dated {}", entry.time))?;
+    }
+    Ok(())
 }
 
 /// A node's cluster time is unknown, or between the true time without leaps and with them: `NOW()` is read

@@ -160,9 +160,12 @@ impl World {
 
     fn written(&mut self, client: usize, call: &Call, op: &Op, answer: &Result<Outcome, Error>) {
         self.seen.operations += 1;
-        if let Some(id) = call.id.filter(|_| self.is_ordered(call.draft.map)) {
+        if let Some(id) = call.id
+            && self.is_ordered(call.draft.map)
+        {
             self.oracles.linear.answered(id, answer, self.now_us);
         }
+
         let span_us = (call.asked_us, self.now_us);
         let mut desk = Desk { dice: &mut self.dice, view: &self.view, oracles: &mut self.oracles, span_us };
         self.clients[client].work.written(&mut desk, &call.draft.key, op, Some(answer));

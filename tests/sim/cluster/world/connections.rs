@@ -326,7 +326,9 @@ impl World {
     /// The oracles hear of a request, by its name.
     fn asked(&mut self, request: &Request, asked_us: Option<u64>) {
         self.oracles.asked(request, clock::elapsed(self.now_us));
-        if let Some(asked_us) = asked_us.filter(|_| self.is_ordered(request.map)) {
+        if let Some(asked_us) = asked_us
+            && self.is_ordered(request.map)
+        {
             self.oracles.linear.asked(request, asked_us);
         }
     }

@@ -40,11 +40,12 @@ impl World {
         let process = self.machines[node.0 as usize - 1].process.as_ref();
         let generation = |partition| Some(process?.core(partition)?.configuration().generation);
         let id = self.owing.find(origin.tag).and_then(|owed| owed.about).map(|(_, id)| id);
+
         match answer {
             Ok(outcome) => self.oracles.note_reply(id, outcome, generation, is_early, self.now_us),
             Err(error) => {
-                if let Some(ledger) =
-                    self.oracles.context.as_mut().filter(|_| error.class == Class::Overloaded)
+                if error.class == Class::Overloaded
+                    && let Some(ledger) = &mut self.oracles.context
                 {
                     ledger.bursts.overloaded_us = self.now_us;
                 }
@@ -58,10 +59,11 @@ impl World {
     pub(super) fn fill_memory(&mut self) {
         let is_full = self.plan.context && self.dice.percent(50);
         self.seen.drained_when_full += if is_full { self.oracles.outbox_events() } else { 0 };
+
         for node in self.nodes() {
             let machine = self.machine(node);
             machine.full_until_us = if is_full { u64::MAX } else { 0 };
-            if let Some(process) = machine.process.as_mut().filter(|_| is_full) {
+            if is_full && let Some(process) = &mut machine.process {
                 process.limit_rows(true);
                 self.wake(node);
             }

@@ -67,17 +67,22 @@ impl World {
     /// Where nothing fails and no segment is deleted, every replica has the whole log on disk, whenever it
     /// came (rule 43).
     pub(super) fn check_retention(&self) -> Verdict {
-        for partition in (0..PARTITIONS).map(PartitionId).filter(|_| self.plan.only_moves) {
+        if !self.plan.only_moves {
+            return Ok(());
+        }
+
+        for partition in (0..PARTITIONS).map(PartitionId) {
             let held = self.control.latest().configuration(partition).ok_or("lost")?;
             for Replica { node, .. } in &held.in_sync {
                 let machine = &self.machines[node.0 as usize - 1];
                 let keeps_all = self.storage_options(*node, &machine.disk).retain_bytes == u64::MAX;
-                let process = machine.process.as_ref().filter(|_| keeps_all);
-                let Some((disk, core)) =
-                    process.and_then(|process| process.disk.as_ref().zip(process.core(partition)))
-                else {
+                if !keeps_all {
                     continue;
-                };
+                }
+                let Some(process) = &machine.process else { continue };
+                let Some(disk) = &process.disk else { continue };
+                let Some(core) = process.core(partition) else { continue };
+
                 let Seq(upto) = core.position().seq;
                 let range = LogRange {
                     after: held.first_position(),
@@ -99,10 +104,13 @@ impl World {
     pub(super) fn commit_points(&self) -> Vec<(PartitionId, Replica, Position)> {
         let node = self.any_node(&mut Dice::new(self.seed));
         let machine = &self.machines[node.0 as usize - 1];
-        let process =
-            machine.process.as_ref().filter(|_| self.plan.durable && !machine.disk.0.lock().was_damaged);
+        let Some(process) = &machine.process else { return Vec::new() };
+        if !self.plan.durable || machine.disk.0.lock().was_damaged {
+            return Vec::new();
+        }
+
         let point = |partition| {
-            let core = process?.core(partition)?;
+            let core = process.core(partition)?;
             Some((
                 partition,
                 *core.configuration().in_sync.iter().find(|replica| replica.node == node)?,

@@ -80,11 +80,16 @@ impl World {
 
     /// When the purge of an erasure begins, no row and no outbox has its addresses.
     fn note_erased(&mut self, job: &Job) -> Verdict {
-        let Some(request) = job.request_id.filter(|_| job.stage == JobStage::Purge) else { return Ok(()) };
+        let Some(request) = job.request_id else { return Ok(()) };
+        if job.stage != JobStage::Purge {
+            return Ok(());
+        }
+
         let generations = self.control.latest().generations();
         if self.oracles.erasures.done.insert(request, generations.clone()).is_some() {
             return Ok(());
         }
+
         let erased = self.oracles.erasures.erased(&generations);
         let mut rows = (0..PARTITIONS).flat_map(|at| &self.oracles.of(PartitionId(at)).timeline().rows);
         rows.try_for_each(|((table, _), record)| erasures::check(&erased, *table, record))
@@ -95,17 +100,20 @@ impl World {
         let Some(map) = self.view.maps.values().find(|map| map.map.name == visits::MAP) else {
             return Ok(());
         };
+
         let erased = self.oracles.erasures.erased(&self.control.latest().generations());
-        let cores = (0..PARTITIONS).filter_map(|at| self.cores(PartitionId(at))).flatten();
-        for core in cores.filter(|_| !erased.is_empty()) {
-            for table in map.plans().map(|(id, _)| id.window_states()).chain([map.map.id]) {
-                replicas::rows(&core.reader(), table)?
-                    .iter()
-                    .try_for_each(|record| erasures::check(&erased, table, record))?;
+        if !erased.is_empty() {
+            for core in (0..PARTITIONS).filter_map(|at| self.cores(PartitionId(at))).flatten() {
+                for table in map.plans().map(|(id, _)| id.window_states()).chain([map.map.id]) {
+                    replicas::rows(&core.reader(), table)?
+                        .iter()
+                        .try_for_each(|record| erasures::check(&erased, table, record))?;
+                }
             }
         }
-        (self.seen.erased_addresses, self.seen.erased_copies) =
-            (erased.len() as u64, self.oracles.erasures.erased_copies);
+
+        self.seen.erased_addresses = erased.len() as u64;
+        self.seen.erased_copies = self.oracles.erasures.erased_copies;
         Ok(())
     }
 }

@@ -184,7 +184,11 @@ impl World {
     /// Begins a pass if the job has work in the partition. One that spans the node takes its other partitions
     /// along.
     pub(super) fn begin_job_pass(&mut self, job: Arc<Job>, partition: PartitionId) -> Option<()> {
-        let node = self.primary_node(partition).filter(|_| job.is_open(partition))?;
+        let node = self.primary_node(partition)?;
+        if !job.is_open(partition) {
+            return None;
+        }
+
         let joins = |other| {
             (self.plan.context || self.plan.origin)
                 && job.stage.spans_node()
@@ -194,6 +198,7 @@ impl World {
         };
         let partitions =
             Vec::from_iter((0..PARTITIONS).map(PartitionId).filter(|at| *at == partition || joins(*at)));
+
         let process = self.machine(node).process.as_ref()?;
         let own = partitions.iter().filter_map(|at| Some((*at, process.reader(*at).ok()?))).collect();
         let generation = process.core(partitions[0])?.configuration().generation;
@@ -201,6 +206,7 @@ impl World {
         if job.stage == JobStage::Replay {
             self.oracles.note_replay(&job, self.now_us);
         }
+
         self.scheduled += 1;
         let host =
             Arc::new(Mailbox(Mutex::new(Mail { own, last_tag: self.scheduled << 32, ..Mail::default() })));
@@ -259,19 +265,24 @@ impl World {
         if is_dropped || self.machine(node).incarnation() != Some(incarnation) {
             return None;
         }
+
         let primaries =
             (0..PARTITIONS).map(PartitionId).filter_map(|at| Some((at, self.primary_reader(at)?))).collect();
         let mut mail = pass.host.0.lock();
-        (mail.now, mail.view, mail.primaries) = (self.now_at(node)?, self.view.clone(), primaries);
+        mail.now = self.now_at(node)?;
+        mail.view = self.view.clone();
+        mail.primaries = primaries;
         drop(mail);
         if self.plan.rolling {
             self.note_read(pass)?;
         }
+
         // With few polls, writes come between the read of rows and their amendment.
         let count = if self.plan.rolling { 64 } else { self.dice.one_of(&[1, 4, 64]) };
         let mut polls =
             (0..count).map(|_| pass.future.as_mut().poll(&mut Context::from_waker(Waker::noop())));
         let end = polls.find(Poll::is_ready).unwrap_or(Poll::Pending);
+
         for input in std::mem::take(&mut pass.host.0.lock().submitted) {
             self.machine(node).process.as_mut()?.post(input);
             self.wake(node);

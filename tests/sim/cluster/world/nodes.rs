@@ -283,22 +283,27 @@ impl World {
         let machine = &mut self.machines[node.0 as usize - 1];
         let Some(process) = &machine.process else { return };
         let incarnation = process.setup.incarnation;
+
         let mut due = Vec::new();
         if process.has_mail() && !std::mem::replace(&mut machine.is_work_due, true) {
             due.push((now_us + work_us, Inner::Work));
         }
-        if let Some(deadline_us) = process.deadline_us().filter(|_| !process.has_mail()) {
+        if let Some(deadline_us) = process.deadline_us()
+            && !process.has_mail()
+        {
             let at_us = machine.clock.true_us(deadline_us).max(now_us + 1);
             if machine.wake_us.is_none_or(|wake_us| at_us + WAKE_EVERY_US < wake_us) {
                 machine.wake_us = Some(at_us + jitter_us);
                 due.push((at_us + jitter_us, Inner::Wake(at_us + jitter_us)));
             }
         }
+
         let at_us = machine.clock.true_us(process.supervision_deadline_us()).max(now_us + 1_000);
         if machine.tick_us.is_none_or(|tick_us| at_us < tick_us || tick_us <= now_us) {
             machine.tick_us = Some(at_us);
             due.push((at_us, Inner::SupervisorTick(at_us)));
         }
+
         for (at_us, inner) in due {
             self.after(at_us - now_us, Event::Within(node, incarnation, inner));
         }

@@ -31,15 +31,20 @@ impl World {
         }
         let pause_us = self.dice.between(50_000, 400_000);
         self.after(pause_us, Event::Rollout);
+
         let latest = self.control.latest().clone();
         for binding in latest.bindings().filter(|binding| binding.spec.model_name() == Some("risk")) {
             if let Some(action) = self.choose_action(binding) {
                 self.order(binding.command(action, clock::elapsed(self.now_us)));
             }
         }
+
         // A former leader may not know yet that it is one.
         let former = self.any_founder();
-        let judge = self.control.leader.filter(|_| self.dice.percent(70)).unwrap_or(former);
+        let judge = match self.control.leader {
+            Some(leader) if self.dice.percent(70) => leader,
+            _ => former,
+        };
         let applied = self.machine(judge).applied;
         let catalog = self.control.state(applied).clone();
         catalog
@@ -83,23 +88,20 @@ impl World {
         for machine in self.members() {
             let is_reached =
                 machine.is_running(self.now_us) && self.network.connects(judge.into(), machine.node.into());
-            match machine.process.as_ref().filter(|_| is_reached) {
-                Some(process) => counts.merge(&process.shadows.counts(candidate)),
-                None => {
-                    is_complete &= self
-                        .control
-                        .latest()
-                        .configurations()
-                        .iter()
-                        .all(|held| held.primary_node() != Some(machine.node))
-                }
+            if is_reached && let Some(process) = &machine.process {
+                counts.merge(&process.shadows.counts(candidate));
+            } else {
+                let configurations = self.control.latest().configurations();
+                is_complete &= configurations.iter().all(|held| held.primary_node() != Some(machine.node));
             }
         }
+
         let now = clock::elapsed(self.now_us);
         let Some(GuardVerdict::End(command)) = candidate.judge(&counts, is_complete, now) else {
             return Ok(());
         };
         rollouts::judged(candidate, &command, &counts, is_complete)?;
+
         let asked = Box::new(Asked { by: Asker::Operator, command: Command::Rollout(command) });
         let delay_us = self.dice.one_of(&[1_000, 1_000, 300_000, 1_500_000]);
         self.after(delay_us, Event::Control(ControlEvent::Propose(asked)));

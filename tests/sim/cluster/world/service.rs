@@ -140,8 +140,9 @@ impl World {
         at_once: bool,
     ) -> Verdict {
         self.seen.from_record += u64::from(at_once && answer.is_ok());
-        let refusal = answer.as_ref().err().filter(|_| self.plan.only_moves && !self.is_calm);
-        moves::check(refusal)?;
+        if self.plan.only_moves && !self.is_calm {
+            moves::check(answer.as_ref().err())?;
+        }
         self.pay(node, origin.tag, answer.map(What::Written));
         Ok(())
     }

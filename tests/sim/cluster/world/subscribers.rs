@@ -152,11 +152,14 @@ impl World {
         if let Request::Open { start, .. } = request {
             self.count_opening(subscriber, node, partition, start);
         }
+
         let Some(host) = self.subscription(subscriber).map(|subscription| subscription.host) else { return };
-        let Some(incarnation) = self.machine(node).incarnation().filter(|_| self.gets_through(host, node))
-        else {
+        let Some(incarnation) = self.machine(node).incarnation() else {
             return self.break_session(subscriber, node);
         };
+        if !self.gets_through(host, node) {
+            return self.break_session(subscriber, node);
+        }
 
         // Mostly the subscriber keeps up; now and then the log moves on without it.
         let is_slow = matches!(request, Request::Credit(_)) && !self.is_calm && self.dice.percent(2);

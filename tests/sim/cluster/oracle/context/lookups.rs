@@ -40,15 +40,17 @@ impl Customers {
     ) -> Result<u64, String> {
         let found = value(row, "customer");
         let amount = integer(row, "customer_amount");
-        let Some(id) = integer(row, "customer_id").filter(|_| !found.is_null()) else {
-            let expected =
-                if integer(row, "customer_id").is_some() { Scalar::Null } else { Scalar::Bool(false) };
-            return ensure(found == expected && amount.is_none(), || {
-                "a customer that was not looked up".into()
-            })
-            .map(|()| 0);
+        let customer_id = integer(row, "customer_id");
+        let id = match customer_id {
+            Some(id) if !found.is_null() => id,
+            _ => {
+                let expected = if customer_id.is_some() { Scalar::Null } else { Scalar::Bool(false) };
+                ensure(found == expected && amount.is_none(), || "a customer that was not looked up".into())?;
+                return Ok(0);
+            }
         };
         ensure(found == Scalar::Bool(amount.is_some()), || "a customer is found and not found".into())?;
+
         let key = Key::new(KeyRef::I64(id), None).unwrap();
         let sent_us = integer(row, "sent_us").unwrap() as u64;
         let versions = self.0.get(&key).map_or(&[(None, 0)][..], Vec::as_slice);

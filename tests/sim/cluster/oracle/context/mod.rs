@@ -56,6 +56,7 @@ impl Oracles {
     pub(super) fn define_context(&mut self, view: &Arc<View>) {
         let map = view.maps.values().find(|map| map.map.name == purchases::MAP);
         let Some(enricher) = map.and_then(|map| map.enricher.clone()) else { return };
+
         let ledger = self.context.get_or_insert_with(|| Ledger {
             view: view.clone(),
             enricher: enricher.clone(),
@@ -67,7 +68,8 @@ impl Oracles {
             cards: BTreeMap::new(),
             seen: Seen::default(),
         });
-        (ledger.view, ledger.enricher) = (view.clone(), enricher);
+        ledger.view = view.clone();
+        ledger.enricher = enricher;
     }
 
     /// A replica has committed an entry.
@@ -236,9 +238,11 @@ impl Ledger {
     fn check_card(&mut self, partitions: &[History], key: &Key, entry: &Entry, new: RowRef<'_>) -> Verdict {
         let history = &partitions[usize::from(self.enricher.partition_of(key).0)];
         // A node that was paused may still commit an entry of a generation that was given up.
-        let given_up =
-            history.of(entry.position.generation).filter(|_| !history.timeline().is_here(entry.position));
-        let timeline = given_up.unwrap_or(history.timeline());
+        let timeline = match history.of(entry.position.generation) {
+            Some(given_up) if !history.timeline().is_here(entry.position) => given_up,
+            _ => history.timeline(),
+        };
+
         let card = self.cards.entry(integer(new, "card").unwrap()).or_default();
         let time = integer(new, "time").unwrap();
         let earlier = card.iter().filter(|(position, at)| *at <= time && timeline.is_here(*position)).count();

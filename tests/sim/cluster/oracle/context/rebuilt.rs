@@ -28,9 +28,11 @@ impl Oracles {
         );
         let times = rows.iter().flat_map(|row| [integer(*row, "time"), integer(*row, "is_fraud_at")]);
         let at = Timestamp(times.flatten().max().unwrap_or(0));
+
         for series in &SERIES {
             let Some(column) = enricher.schema.column(series.sum()) else { continue };
             let section = enricher.active().find(|section| section.columns().any(|of| of == column)).unwrap();
+
             let mut expected = BTreeMap::<Key, i64>::new();
             for row in rows
                 .iter()
@@ -38,11 +40,15 @@ impl Oracles {
                 .filter(|row| since(series, *row) <= Some(enricher.progress_of(*row).sent))
             {
                 let is_event = !series.is_of_labels || value(row, "is_fraud") == Scalar::Bool(true);
-                let Some(entity) = integer(row, series.entity).filter(|_| is_event) else { continue };
+                if !is_event {
+                    continue;
+                }
+                let Some(entity) = integer(row, series.entity) else { continue };
                 let key = Key::new(KeyRef::Bytes(entity.to_string().as_bytes()), None).unwrap();
                 *expected.entry(key).or_default() += weight(row, series.entity).unwrap();
             }
             expected.retain(|entity, _| enricher.partition_of(entity) == cores[0].partition());
+
             for core in cores {
                 let sums = replicas::rows(&core.reader(), section.table())?.into_iter().filter_map(|state| {
                     let features = section.read(Some(state.value()), at, SchemaId(u32::MAX), None).unwrap();

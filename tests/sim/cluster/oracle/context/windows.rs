@@ -164,10 +164,8 @@ impl Events {
     fn acknowledged_us(&self, partitions: &[History], event: &Event) -> Option<u64> {
         let Position { generation, seq, .. } = event.position;
         let timeline = partitions[usize::from(event.source.0)].of(generation)?;
-        self.acknowledged
-            .get(&(event.source, generation, seq))
-            .copied()
-            .filter(|_| timeline.is_here(event.position))
+        let acknowledged_us = *self.acknowledged.get(&(event.source, generation, seq))?;
+        timeline.is_here(event.position).then_some(acknowledged_us)
     }
 
     /// Whether its target has folded it in an entry that is lost, or its mark has passed it for a later entry

@@ -46,6 +46,7 @@ impl Ledger {
             let event = (payment.time <= now + AHEAD_MS).then_some((created(row), payment));
             snapshot.rows.entry(payment.card).or_default().extend(event);
         }
+
         for rows in snapshot.rows.values_mut() {
             rows.sort_by_key(|(created, _)| *created);
             let mut newest = i64::MIN;
@@ -56,11 +57,13 @@ impl Ledger {
                 }
             }
         }
+
         if is_again {
             snapshot.left.retain(|card| self.snapshot.left.contains(card));
             snapshot.rebuilt = std::mem::take(&mut self.snapshot.rebuilt);
         }
-        (self.snapshot, self.settled) = (snapshot, self.ready);
+        self.snapshot = snapshot;
+        self.settled = self.ready;
     }
 
     /// The pass that has read the snapshot reports its partition as finished.
@@ -137,7 +140,10 @@ impl Ledger {
                 ));
                 filled
                     .zip(payments::STAGES[stage])
-                    .map(|((stored, filled), feature)| stored.or(filled.filter(|_| is_missing(feature.name))))
+                    .map(|((stored, filled), feature)| match stored {
+                        None if is_missing(feature.name) => filled,
+                        _ => stored,
+                    })
                     .collect()
             };
 

@@ -114,8 +114,10 @@ impl Ledger {
         let Some(of) = view.maps.values().find(|of| of.map.name == payments::MAP) else { return Ok(()) };
         self.defined = payments::stages(&of.map);
         if std::mem::replace(&mut self.schema, of.map.schema().cloned()).is_none() {
-            (self.ready, self.settled) = (self.defined, self.defined);
+            self.ready = self.defined;
+            self.settled = self.defined;
         }
+
         let mut changes =
             entry.changes.iter().filter(|change| change.row().is_none_or(|(map, ..)| map == of.map.id));
         changes.try_for_each(|change| match change {

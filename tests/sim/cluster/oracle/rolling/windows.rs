@@ -45,7 +45,7 @@ pub(super) fn complete(stage: usize, values: Values, payment: &Payment, horizon:
     values
         .into_iter()
         .zip(STAGES[stage])
-        .map(|(value, feature)| value.filter(|_| is_complete(feature)))
+        .map(|(value, feature)| if is_complete(feature) { value } else { None })
         .collect()
 }
 

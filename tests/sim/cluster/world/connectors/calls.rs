@@ -104,7 +104,11 @@ impl World {
         let machine = &self.machines[primary.0 as usize - 1];
         let is_reached =
             machine.is_running(self.now_us) && self.network.connects(node.into(), primary.into());
-        let reader = machine.process.as_ref().filter(|_| is_reached)?.reader(partition).ok()?;
+        if !is_reached {
+            return None;
+        }
+
+        let reader = machine.process.as_ref()?.reader(partition).ok()?;
         reader.read(table, key.packed(), || self.mono_us(primary)).ok()
     }
 }

@@ -130,6 +130,7 @@ impl World {
         if Arc::ptr_eq(&catalog, &host.catalog) {
             return;
         }
+
         let due_us = *host.review_us.get_or_insert_with(|| {
             let is_slow = !self.is_calm && self.dice.percent(8);
             self.now_us + if is_slow { self.dice.below(1_000_000) } else { 0 }
@@ -137,6 +138,7 @@ impl World {
         if self.now_us < due_us {
             return;
         }
+
         let wanted = SourceTask::placed(&catalog, node);
         if wanted.as_ref().map(|task| &task.assignment) != host.source.as_ref().map(|task| &task.assignment) {
             host.source = wanted;
@@ -149,7 +151,9 @@ impl World {
                 self.end_attempt(&mut outdated);
             }
         }
-        (host.catalog, host.review_us) = (catalog, None);
+
+        host.catalog = catalog;
+        host.review_us = None;
     }
 
     /// The tasks end with their process.

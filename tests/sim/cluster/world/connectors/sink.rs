@@ -142,12 +142,15 @@ impl World {
                 Some(true) => {}
             }
             let report = attempt.writer.end_commit(commit.clone(), now_us).report;
-            if let Some(checkpoint) = report.filter(|_| attempt.report_us <= self.now_us) {
+            if let Some(checkpoint) = report
+                && attempt.report_us <= self.now_us
+            {
                 attempt.report_us = self.now_us + REPORT_US;
                 self.propose_as_task(task.node, ConnectorCommand::Checkpoint(task, checkpoint));
             }
             attempt.committing = None;
         }
+
         let items = self.subscribers[attempt.subscriber].inbox.replace(Vec::new()).unwrap_or_default();
         let rows = items.iter().filter(|(_, item)| item.is_row()).count();
         attempt.writer.read(rows > 0, true, now_us);
@@ -155,6 +158,7 @@ impl World {
             attempt.writer.written(rows as u64, rows, now_us);
             attempt.items.extend(items);
         }
+
         if attempt.writer.commit_due_us() <= now_us {
             self.begin_commit(sink, attempt, now_us);
         }

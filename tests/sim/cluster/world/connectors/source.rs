@@ -204,14 +204,16 @@ impl World {
                 return;
             }
             let Cursor::After(read) = cursor else { continue };
+
             let most = if merge.has_capacity(id) { self.dice.one_of(&[3, 30, 300]) } else { 0 };
             let unread = self.connectors.topic.log(split).after(*read);
             is_held_back = is_held_back
                 && (!unread.is_empty() || merge.held_bytes(id) > 0 || reader.first_pending(id).is_some());
+
             let hold = |record: &Record| {
                 *read = record.offset;
                 Held {
-                    key: record.event_us().filter(|_| is_merged),
+                    key: if is_merged { record.event_us() } else { None },
                     seen_us,
                     bytes: 256,
                     record: record.offset,
