@@ -21,7 +21,7 @@ use embergrid_catalog::{
 };
 use embergrid_core::{
     binding::{Score, ScoreValue},
-    partition::{Core, Effect, Input, Limits, Op, Origin, PutMode, Request, Setup, Timing, View},
+    partition::{Core, Effect, Input, Limits, Op, PutMode, ReplyTo, Request, Setup, Timing, View},
     store::Cursor,
 };
 use embergrid_types::{
@@ -114,7 +114,7 @@ impl Grid {
 
     fn request(&mut self, map: MapId, key: Key, value: Bytes, mode: PutMode) -> Input {
         Input::Request(Box::new(Request {
-            origin: Origin { connection: 1, tag: self.number },
+            reply_to: ReplyTo { connection: 1, tag: self.number },
             id: Some(RequestId { session: SessionId(1), number: self.number }),
             acknowledged_below: self.number.saturating_sub(OUTSTANDING),
             fingerprint: Default::default(),
@@ -123,7 +123,7 @@ impl Grid {
             op: Op::Put { value, mode, want_old: false, ttl: None },
             deadline_us: None,
             precedence: Default::default(),
-            turns: Vec::new(),
+            ranks: Vec::new(),
         }))
     }
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use embergrid_base::row::schema_file::MapFile;
 use embergrid_catalog::{Catalog, Command, Configuration, Founding, Node, Replica};
 use embergrid_core::{
-    partition::{Limits, Op, Origin, PrefetchStep, PutMode, Request, Timing, View},
+    partition::{Limits, Op, PrefetchStep, PutMode, ReplyTo, Request, Timing, View},
     store::PREFETCH_BATCH,
     worker::{Effect, Input, Setup, Worker},
 };
@@ -155,7 +155,7 @@ impl Grid {
         let partition = random as usize % (usize::from(PARTITIONS) - node).div_ceil(NODES) * NODES + node;
         let key = format!("key:{partition:06}{:06}", (random >> 32) % KEYS_PER_PARTITION);
         let request = Request {
-            origin: Origin { connection: 1, tag: self.requests },
+            reply_to: ReplyTo { connection: 1, tag: self.requests },
             id: Some(RequestId { session: SessionId(1), number: self.requests }),
             acknowledged_below: self.replies + 1,
             fingerprint: Default::default(),
@@ -169,7 +169,7 @@ impl Grid {
             },
             deadline_us: None,
             precedence: Default::default(),
-            turns: Vec::new(),
+            ranks: Vec::new(),
         };
         (PartitionId(partition as u16), Box::new(request))
     }

@@ -11,24 +11,24 @@ use crate::columns::OutputColumn;
 
 /// The provenance of one row's scores.
 #[derive(Default)]
-pub(crate) struct Origin<'a> {
+pub(crate) struct Provenance<'a> {
     /// The bindings that have scored it, with the version of their model.
     scored: Vec<(&'a Binding, u32)>,
     unscored: &'a [Unscored],
 }
 
-impl<'a> Origin<'a> {
+impl<'a> Provenance<'a> {
     pub(crate) fn of_row(row: &'a Row) -> Self {
-        Origin::new(row.lineage.iter().map(|from| (&*from.binding, from.model_version)), &row.unscored)
+        Provenance::new(row.lineage.iter().map(|from| (&*from.binding, from.model_version)), &row.unscored)
     }
 
     pub(crate) fn of_put(put: &'a Put) -> Self {
-        Origin::new(put.scores.iter().map(|score| (&*score.binding, score.model_version)), &put.unscored)
+        Provenance::new(put.scores.iter().map(|score| (&*score.binding, score.model_version)), &put.unscored)
     }
 
     fn new(versions: impl Iterator<Item = (&'a Binding, u32)>, unscored: &'a [Unscored]) -> Self {
         // Version 0 means that the model has refused the row.
-        Origin { scored: versions.filter(|(_, version)| *version > 0).collect(), unscored }
+        Provenance { scored: versions.filter(|(_, version)| *version > 0).collect(), unscored }
     }
 
     /// The version of the model behind each score column.
@@ -69,7 +69,7 @@ impl<'a> Origin<'a> {
 }
 
 /// The columns `__model.BINDING`, as an export has it, and `__unscored.BINDING`.
-pub(crate) fn columns(binding: &Binding, rows: &[Origin<'_>]) -> [OutputColumn; 2] {
+pub(crate) fn columns(binding: &Binding, rows: &[Provenance<'_>]) -> [OutputColumn; 2] {
     let models: Vec<_> = rows.iter().map(|row| row.model(binding)).collect();
     let models = models.iter().map(|model| model.as_deref().map_or(Scalar::Null, Scalar::Str));
     let reasons = rows.iter().map(|row| Scalar::Str(row.reason(binding)));

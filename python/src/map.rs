@@ -24,7 +24,7 @@ use crate::{
     columns::{InputColumn, OutputColumn, in_column},
     describe::{MapInfo, key_kind, schema},
     exception,
-    lineage::{self, Origin},
+    lineage::{self, Provenance},
     parameters::Sql,
     processor::{by_key, invoked, job_json},
     runtime::{Call, ForkSafe},
@@ -355,7 +355,7 @@ fn same_key(key: &Key, repeated: Scalar<'_>) -> Result<()> {
 /// a plain map; `__affinity`, if a key has an affinity that is not a column; and the lineage of the scores.
 fn table(map: &Description, rows: &[(Key, Row)]) -> Result<Vec<OutputColumn>> {
     let keys = || rows.iter().map(|(key, _)| key);
-    let origins: Vec<_> = rows.iter().map(|(_, row)| Origin::of_row(row)).collect();
+    let provenances: Vec<_> = rows.iter().map(|(_, row)| Provenance::of_row(row)).collect();
     let key_name = map.key_name.as_deref().unwrap_or("__key");
     let mut table = vec![OutputColumn::new(
         key_name,
@@ -384,7 +384,7 @@ fn table(map: &Description, rows: &[(Key, Row)]) -> Result<Vec<OutputColumn>> {
         table.push(OutputColumn::new("__affinity", Kind::Bytes, affinities));
     }
 
-    table.extend(map.scoring_bindings().flat_map(|binding| lineage::columns(binding, &origins)));
+    table.extend(map.scoring_bindings().flat_map(|binding| lineage::columns(binding, &provenances)));
     Ok(table)
 }
 
@@ -398,14 +398,14 @@ impl<'py> IntoPyObject<'py> for PyPut {
 
     fn into_pyobject(self, py: Python<'py>) -> PyResult<Self::Output> {
         value::warn(py, self.0.warnings())?;
-        let origin = Origin::of_put(&self.0);
-        let reasons = origin.reasons();
+        let provenance = Provenance::of_put(&self.0);
+        let reasons = provenance.reasons();
         let nulls = reasons.keys().map(|column| (*column, Scalar::Null));
         let decisions = self.0.decisions.iter().map(|(column, value)| (column.as_str(), Scalar::Str(value)));
         let scores = self.0.scores.iter().flat_map(Score::values).chain(nulls).chain(decisions);
         let scores = value::to_dict(py, scores)?;
 
-        (self.0.version.0, scores, origin.model_versions(), reasons, self.0.too_late, self.0.missed)
+        (self.0.version.0, scores, provenance.model_versions(), reasons, self.0.too_late, self.0.missed)
             .into_bound_py_any(py)
     }
 }

@@ -6,7 +6,7 @@ use pyo3::prelude::*;
 
 use crate::{
     columns::OutputColumn,
-    lineage::{self, Origin},
+    lineage::{self, Provenance},
 };
 
 /// The scores of a frame, with nulls for the rows that were refused.
@@ -20,17 +20,17 @@ pub(crate) struct Scores {
 
 impl Scores {
     pub(crate) fn of_puts(map: &Description, puts: &[Result<Put>], with_lineage: bool) -> Result<Self> {
-        let origins =
-            Vec::from_iter(puts.iter().map(|put| put.as_ref().map(Origin::of_put).unwrap_or_default()));
-        Scores::new(map, &origins, with_lineage, |row, name| puts[row].as_ref().ok()?.score(name))
+        let provenances =
+            Vec::from_iter(puts.iter().map(|put| put.as_ref().map(Provenance::of_put).unwrap_or_default()));
+        Scores::new(map, &provenances, with_lineage, |row, name| puts[row].as_ref().ok()?.score(name))
     }
 
     pub(crate) fn of_rows(map: &Description, rows: &[Option<Row>], with_lineage: bool) -> Result<Self> {
-        let origins =
-            Vec::from_iter(rows.iter().map(|row| row.as_ref().map(Origin::of_row).unwrap_or_default()));
+        let provenances =
+            Vec::from_iter(rows.iter().map(|row| row.as_ref().map(Provenance::of_row).unwrap_or_default()));
         let values = rows.iter().map(|row| row.as_ref().map(Row::columns).transpose());
         let values: Vec<Option<RowRef<'_>>> = values.collect::<Result<_>>()?;
-        Scores::new(map, &origins, with_lineage, |row, name| {
+        Scores::new(map, &provenances, with_lineage, |row, name| {
             let row = values[row]?;
             Some(row.value(row.schema().column(name)?))
         })
@@ -39,21 +39,23 @@ impl Scores {
     /// `score` gives the value for a row's position and a column's name.
     fn new<'a>(
         map: &Description,
-        origins: &[Origin<'_>],
+        provenances: &[Provenance<'_>],
         with_lineage: bool,
         score: impl Fn(usize, &str) -> Option<Scalar<'a>>,
     ) -> Result<Self> {
         let mut columns = Vec::new();
         for column in map.require_schema()?.columns().iter().filter(|column| column.is_score) {
-            let values = (0..origins.len()).map(|row| score(row, &column.name).unwrap_or(Scalar::Null));
+            let values = (0..provenances.len()).map(|row| score(row, &column.name).unwrap_or(Scalar::Null));
             columns.push(OutputColumn::new(&column.name, column.kind, values));
         }
         if with_lineage {
-            columns.extend(map.scoring_bindings().flat_map(|binding| lineage::columns(binding, origins)));
+            columns.extend(map.scoring_bindings().flat_map(|binding| lineage::columns(binding, provenances)));
         }
 
-        let mut unscored =
-            origins.iter().enumerate().filter_map(|(row, origin)| Some((row, origin.first_reason()?)));
+        let mut unscored = provenances
+            .iter()
+            .enumerate()
+            .filter_map(|(row, provenance)| Some((row, provenance.first_reason()?)));
         let nulls = unscored.next().map(|(row, reason)| (1 + unscored.count(), row, reason.to_owned()));
         Ok(Scores { columns, nulls })
     }

@@ -16,7 +16,7 @@ use pyo3::{
     types::{PyBool, PyBytes, PyDict, PyFloat, PyInt, PyString, PyType},
 };
 
-use crate::{exception, lineage::Origin};
+use crate::{exception, lineage::Provenance};
 
 /// An owned [`Scalar`].
 pub(crate) enum Value {
@@ -222,11 +222,11 @@ impl PyRow {
         static CLASS: PyOnceLock<Py<PyType>> = PyOnceLock::new();
         warn(py, self.0.warnings())?;
         let row = self.0.columns().map_err(exception)?;
-        let origin = Origin::of_row(&self.0);
+        let provenance = Provenance::of_row(&self.0);
         let values = to_dict(py, row.named_values())?;
         let stored = CLASS.import(py, "embergrid._results", "StoredRow")?.call1((values,))?;
-        stored.setattr("model_versions", origin.model_versions())?;
-        stored.setattr("unscored", origin.reasons())?;
+        stored.setattr("model_versions", provenance.model_versions())?;
+        stored.setattr("unscored", provenance.reasons())?;
         Ok(stored)
     }
 }

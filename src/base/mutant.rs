@@ -361,15 +361,15 @@ mutants! {
     /// Rule 64: a delivery is acknowledged before its entry commits.
     AcknowledgesBeforeCommit,
     /// Rule 64: a mark holds only the seq of the last event.
-    MarksWithoutGeneration,
+    WatermarksWithoutGeneration,
     /// Rule 64: a fill does not copy the marks.
-    CopyLacksMarks,
+    CopyLacksDeliveryWatermarks,
     /// Rule 64: of the events of one entity in one entry, only the first is folded.
     FoldsOneEventPerEntry,
     /// Rule 65: a delivery is admitted like a write, and so refused at the memory limit.
     RefusesDeliveriesWhenFull,
     /// Rule 92: a read counts only the delivered events.
-    IgnoresPendingEvents,
+    IgnoresAnnouncedEvents,
     /// Rule 92: a read that arrives after the delivery of its event makes it pending again.
     AnnouncesAfterDelivery,
     /// Rule 92: the repeat of a read is answered again, and counts later events.
@@ -377,7 +377,7 @@ mutants! {
     /// Rule 92: a retry at a new primary does not replace the pending event of its first attempt.
     KeepsVoidEvents,
     /// Rule 93: a read does not wait for its turn.
-    IgnoresTurns,
+    IgnoresRanks,
     /// Rule 66: every write of a row with a true label counts that label.
     CountsLabelsTwice,
     /// Rule 66: a write that takes a label back sends no reversal.
@@ -432,7 +432,7 @@ mutants! {
     /// Rule 98: the row of a refused record keeps its old mark.
     SweepsRefusedRows,
     /// Rule 98: an update drops the mark of its row.
-    UpdateDropsMark,
+    UpdateDropsTag,
     /// Rule 100: a dead letter without a row is written, although its source may have removed that row.
     RetriesRemovedRows,
     /// Rule 100: a retried dead letter is written although its row has changed since it was judged.
@@ -526,7 +526,7 @@ impl Mutant {
         [
             Mutant::CopyOverwrites,
             Mutant::CopyRevives,
-            Mutant::CopyLacksMarks,
+            Mutant::CopyLacksDeliveryWatermarks,
             Mutant::AdmitsUnfilled,
             Mutant::FoldsBeforeCopy,
             Mutant::FoldsTwice,

@@ -13,7 +13,7 @@ use std::{
 use clap::Args;
 use embergrid_api::{
     admin,
-    resource::{Applied, Outcome, Source},
+    resource::{Applied, Outcome, ResourceFile},
 };
 use embergrid_row_files::unreadable;
 use embergrid_types::{Error, MAX_DOCUMENT_BYTES};
@@ -124,7 +124,7 @@ fn is_document(path: &Path) -> bool {
 }
 
 /// Reads a document from a file, or from stdin if the path is `-`.
-fn read(path: &Path) -> io::Result<Source> {
+fn read(path: &Path) -> io::Result<ResourceFile> {
     let (place, input): (String, Box<dyn Read>) = match path == Path::new("-") {
         true => ("stdin".to_owned(), Box::new(io::stdin())),
         false => (path.display().to_string(), Box::new(File::open(path)?)),
@@ -134,7 +134,7 @@ fn read(path: &Path) -> io::Result<Source> {
     if input.take(MAX_DOCUMENT_BYTES as u64 + 1).read_to_end(&mut bytes)? > MAX_DOCUMENT_BYTES {
         return Err(io::Error::other(format!("it has more than the limit of {MAX_DOCUMENT_BYTES} bytes")));
     }
-    Ok(Source { place, text: String::from_utf8(bytes).map_err(io::Error::other)? })
+    Ok(ResourceFile { place, text: String::from_utf8(bytes).map_err(io::Error::other)? })
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ pub(super) fn print(output: Output, explanation: &Explanation) -> Result {
 
 fn text(explanation: &Explanation, row: &RowExplanation) -> String {
     let Explanation { model, model_version, output, scored_by, method, unit, features, .. } = explanation;
-    let (name, origin) = match scored_by {
+    let (name, scored_by_text) = match scored_by {
         Some(ScoredBy { binding, revision, column, inputs_changed }) => {
             let note = if *inputs_changed {
                 "; the inputs have changed since the row was decided, or its score was replaced"
@@ -38,7 +38,7 @@ fn text(explanation: &Explanation, row: &RowExplanation) -> String {
     let base = row.base;
     let total = row.base + row.contributions.iter().sum::<f64>();
     format!(
-        "{name} = {score} by {model}@{model_version}{origin}\n\
+        "{name} = {score} by {model}@{model_version}{scored_by_text}\n\
          {unit} {total:.6} = base {base:.6} + contributions ({method})\n\n{table}"
     )
 }

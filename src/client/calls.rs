@@ -60,12 +60,12 @@ impl CallTable {
 
     /// Removes a call that is complete, and returns its answers.
     pub(super) fn poll(&mut self, call: u32, cx: &mut Context<'_>) -> Poll<Answers> {
-        let Some(pending) = self.0.get_mut(call as usize) else { return Poll::Pending };
-        if pending.missing == 0 {
+        let Some(call_state) = self.0.get_mut(call as usize) else { return Poll::Pending };
+        if call_state.missing == 0 {
             return Poll::Ready(self.0.remove(call as usize).answers);
         }
 
-        match &mut pending.waker {
+        match &mut call_state.waker {
             Some(waker) => waker.clone_from(cx.waker()),
             none => *none = Some(cx.waker().clone()),
         }
@@ -79,10 +79,10 @@ impl CallTable {
 
     /// Cancels a call. Its entry stays until the last answer has come.
     pub(super) fn cancel(&mut self, call: u32) {
-        if let Some(pending) = self.0.get_mut(call as usize) {
-            pending.is_cancelled = true;
-            pending.waker = None;
-            if pending.missing == 0 {
+        if let Some(call_state) = self.0.get_mut(call as usize) {
+            call_state.is_cancelled = true;
+            call_state.waker = None;
+            if call_state.missing == 0 {
                 self.0.remove(call as usize);
             }
         }

@@ -43,7 +43,7 @@ pub(super) struct Search {
     /// The leader that the last response has named.
     leader: Option<NodeId>,
     /// The round-robin index of the node to ask if no leader is known.
-    turn: usize,
+    cursor: usize,
     /// The timer has triggered this poll, not an event.
     pub(super) is_timed: bool,
     /// The number of timed polls for which this node has deferred to one with a lower id.
@@ -119,8 +119,8 @@ impl Group {
         } else {
             let known =
                 search.leader.take().or_else(|| self.leader()).filter(|node| cluster_peers.contains(node));
-            search.turn = search.turn.wrapping_add(1);
-            let next = cluster_peers.get(search.turn % cluster_peers.len().max(1)).copied();
+            search.cursor = search.cursor.wrapping_add(1);
+            let next = cluster_peers.get(search.cursor % cluster_peers.len().max(1)).copied();
             let (Some(to), Some(net)) = (known.or(next), &self.net) else {
                 search.waits_for = format!("a node of the cluster {cluster:016x}");
                 return Ok(None);

@@ -18,25 +18,25 @@ pub(super) struct Starts {
     /// The last start known to be recorded.
     recorded: u64,
     /// The start being requested. If this process exits without a response, the next one reuses the id.
-    pending: Option<u64>,
+    unconfirmed: Option<u64>,
 }
 
 impl Starts {
     /// Reads the ids, and persists the id of this start before it is requested.
     pub(super) fn begin(disk: &Disk) -> Result<Self, Fault> {
         let found: Starts = disk.fact(Fact::Starts)?.unwrap_or_default();
-        let starts = Starts { pending: Some(found.pending.unwrap_or_else(random)), ..found };
+        let starts = Starts { unconfirmed: Some(found.unconfirmed.unwrap_or_else(random)), ..found };
         starts.save(disk).map(|()| starts)
     }
 
     /// The id of this start.
     pub(super) fn id(self) -> u64 {
-        self.pending.unwrap_or(self.recorded)
+        self.unconfirmed.unwrap_or(self.recorded)
     }
 
     /// Marks this start as recorded, so that the next one gets a new id.
     pub(super) fn finish(self, disk: &Disk) -> Result<(), Fault> {
-        Starts { recorded: self.id(), pending: None }.save(disk)
+        Starts { recorded: self.id(), unconfirmed: None }.save(disk)
     }
 
     /// Whether the data directory knows the start with this id.

@@ -99,19 +99,19 @@ mod avx {
             // Indexing chunks, unlike slicing at an offset, leaves no bounds check on the rows in this loop.
             for chunk in 0..columns / 4 {
                 let row = |number: usize| &lines[number].as_chunks::<4>().0[chunk];
-                turn::<T, ROWS>(simd, row, &mut out[chunk * 4 * stride + top..], stride);
+                transpose_strip::<T, ROWS>(simd, row, &mut out[chunk * 4 * stride + top..], stride);
             }
             if !columns.is_multiple_of(4) {
                 let left = columns - 4;
                 let row = |number: usize| &lines[number][left..].as_chunks::<4>().0[0];
-                turn::<T, ROWS>(simd, row, &mut out[left * stride + top..], stride);
+                transpose_strip::<T, ROWS>(simd, row, &mut out[left * stride + top..], stride);
             }
         }
     }
 
     /// Writes the four columns of one block to `out`, `stride` elements apart.
     #[inline(always)]
-    fn turn<'a, T: Pod, const ROWS: usize>(
+    fn transpose_strip<'a, T: Pod, const ROWS: usize>(
         simd: V3,
         row: impl Fn(usize) -> &'a [T; 4],
         out: &mut [T],

@@ -16,7 +16,7 @@ use embergrid_base::{
 };
 use embergrid_types::{Error, Key, Result, nearest};
 
-use super::{Cell, Cells, Line, Parsed, Record, Records, Shape, Source, WORDS, export};
+use super::{ByteReader, Cell, Cells, Line, Parsed, Record, Records, Shape, WORDS, export};
 
 /// The rows of a CSV file.
 pub(super) struct Lines {
@@ -46,7 +46,7 @@ pub(super) struct Plan {
 }
 
 impl Lines {
-    pub(super) fn new(source: Source<'static>, shape: &Shape) -> Result<Self> {
+    pub(super) fn new(source: ByteReader<'static>, shape: &Shape) -> Result<Self> {
         let mut records = Records::open(source, &shape.dialect)?;
         let first =
             is_bare_key(&records.header, shape).then(|| records.replace_header(vec![shape.key.clone()]));

@@ -14,14 +14,14 @@ use embergrid_base::{
 use embergrid_types::{Error, Key, Result, nearest};
 use serde_json::Value;
 
-use super::{Line, Parsed, Shape, Source, bounded::Bounded, export};
+use super::{ByteReader, Line, Parsed, Shape, bounded::Bounded, export};
 
 /// The members of a line, without their nested values.
 type Members = BTreeMap<String, Shallow>;
 
 /// The rows of a JSONL file. Blank lines are skipped.
 pub(super) struct Lines {
-    reader: BufReader<Bounded<Source<'static>>>,
+    reader: BufReader<Bounded<ByteReader<'static>>>,
     text: Vec<u8>,
     /// The members of the last line that was a JSON object.
     members: Members,
@@ -32,7 +32,7 @@ pub(super) struct Lines {
 }
 
 impl Lines {
-    pub(super) fn new(source: Source<'static>, shape: &Shape) -> Self {
+    pub(super) fn new(source: ByteReader<'static>, shape: &Shape) -> Self {
         Lines {
             reader: BufReader::new(Bounded::new(source)),
             text: Vec::new(),

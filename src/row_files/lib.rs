@@ -39,7 +39,7 @@ pub use records::{Cell, Record, RecordParser, Records, csv_line};
 pub use sort::{EventSorter, OrderCheck};
 
 /// The bytes of a file. It is a trait object so that the parsers are compiled once, in this crate.
-pub type Source<'a> = Box<dyn Read + Send + 'a>;
+pub type ByteReader<'a> = Box<dyn Read + Send + 'a>;
 
 /// The format of a row file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -140,7 +140,7 @@ pub type Parsed = std::result::Result<Line, Fault>;
 pub type Lines = Box<dyn Iterator<Item = Parsed> + Send>;
 
 /// Reads the rows of `source`. Fails if the header does not fit the map, and for Parquet.
-pub fn read(source: Source<'static>, format: Format, shape: &Shape) -> Result<Lines> {
+pub fn read(source: ByteReader<'static>, format: Format, shape: &Shape) -> Result<Lines> {
     Ok(match format {
         Format::Csv => Box::new(csv::Lines::new(source, shape)?),
         Format::Jsonl => Box::new(jsonl::Lines::new(source, shape)),

@@ -8,12 +8,12 @@ use std::{fs::File, iter, path::Path};
 use embergrid_base::row::Patcher;
 use embergrid_types::{Error, Result};
 
-use super::{Format, Line, Lines, Parsed, Shape, Source, csv, jsonl, needs_seek, parquet, unreadable};
+use super::{ByteReader, Format, Line, Lines, Parsed, Shape, csv, jsonl, needs_seek, parquet, unreadable};
 
 /// The updates in `source`: they set the columns of the CSV header, or the members of each JSON object. The
 /// shape has the [schema of the patcher](Patcher::schema), which does not mark the map's `affinity` column.
 pub fn read_patches(
-    source: Source<'static>,
+    source: ByteReader<'static>,
     format: Format,
     shape: &Shape,
     patcher: Patcher,

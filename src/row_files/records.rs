@@ -15,7 +15,7 @@ use embergrid_base::load::Fault;
 use embergrid_types::{Error, Result};
 
 use super::{
-    Dialect, Source,
+    ByteReader, Dialect,
     bounded::Bounded,
     dialect::Decoded,
     header::{DELIMITERS, column_names},
@@ -46,7 +46,7 @@ pub struct Records<'a> {
     pub header: Vec<String>,
     /// The byte that separates cells.
     pub delimiter: u8,
-    source: BufReader<Bounded<Decoded<Source<'a>>>>,
+    source: BufReader<Bounded<Decoded<ByteReader<'a>>>>,
     parser: RecordParser,
     has_failed: bool,
     /// The record that the header was read from.
@@ -97,7 +97,7 @@ impl Record {
 
 impl<'a> Records<'a> {
     /// Decodes a file, and reads its header.
-    pub fn open(source: Source<'a>, dialect: &Dialect) -> Result<Self> {
+    pub fn open(source: ByteReader<'a>, dialect: &Dialect) -> Result<Self> {
         let (source, delimiter) = dialect.open(source)?;
         let parser = RecordParser::new(delimiter);
         let source = BufReader::new(Bounded::new(source));

@@ -165,7 +165,7 @@ fn a_quote_that_may_have_swallowed_rows_is_a_fault_of_the_file() {
 }
 
 #[test]
-fn the_origin_of_scores_is_passed_over_in_any_file() {
+fn the_provenance_of_scores_is_passed_over_in_any_file() {
     let text = "id,amount,__model.risk,__unscored.risk\n1,2,risk@1,\n2,3,,late\n";
     assert_eq!(outcomes(text, Format::Csv, &shape()), "rr");
     let text = r#"{"id": 1, "amount": 2, "__model.risk": null, "__unscored.risk": "late"}"#;

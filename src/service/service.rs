@@ -24,7 +24,7 @@ use crate::{
     access::{Access, Caller},
     admin::{connectors::ConnectorHost, status::rates::RecentTraffic},
     flow_control::{limits::Limits, throttle::Throttle},
-    pipeline::{WindowTurns, WriteOptions, read_row, write_row},
+    pipeline::{WindowQueues, WriteOptions, read_row, write_row},
     query::{KeyScans, Scans},
 };
 
@@ -36,7 +36,7 @@ pub struct Service {
     pub(super) access: Access,
     pub(super) scans: Scans,
     pub(super) key_scans: KeyScans,
-    pub(super) window_turns: WindowTurns,
+    pub(super) window_queues: WindowQueues,
     pub(super) throttle: Arc<Throttle>,
     pub(super) traffic: RecentTraffic,
     pub(super) audit_file: Option<PathBuf>,

@@ -84,7 +84,7 @@ impl Service {
             key_scans: KeyScans::default(),
             traffic,
             audit_file,
-            window_turns: Default::default(),
+            window_queues: Default::default(),
             throttle: Arc::default(),
             has_operators_certificate,
             connectors: host,

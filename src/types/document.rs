@@ -33,42 +33,42 @@ pub fn check_expression_length(text: &str) -> Result<()> {
 
 /// Reads a TOML document into `T`, which denies unknown fields.
 ///
-/// `origin` names the document in errors, which say `origin:line` and suggest the nearest key.
-pub fn read_toml<T: DeserializeOwned>(origin: &str, text: &str) -> Result<T> {
-    Document::toml(origin, text.into(), true)?.read()
+/// `file_name` names the document in errors, which say `file_name:line` and suggest the nearest key.
+pub fn read_toml<T: DeserializeOwned>(file_name: &str, text: &str) -> Result<T> {
+    Document::toml(file_name, text.into(), true)?.read()
 }
 
 /// A TOML or JSON document whose size has been checked.
 #[derive(Debug)]
 pub struct Document<'a> {
-    origin: &'a str,
+    file_name: &'a str,
     toml: Cow<'a, str>,
     /// False for transcoded JSON and generated TOML, whose lines are not the author's.
     has_lines: bool,
 }
 
 impl<'a> Document<'a> {
-    /// Takes TOML, or the same as a JSON object: no TOML document begins with a brace. `origin` names the
+    /// Takes TOML, or the same as a JSON object: no TOML document begins with a brace. `file_name` names the
     /// document in errors.
-    pub fn new(origin: &'a str, text: &'a str) -> Result<Self> {
+    pub fn new(file_name: &'a str, text: &'a str) -> Result<Self> {
         let text = text.strip_prefix('\u{feff}').unwrap_or(text);
         if text.len() > MAX_DOCUMENT_BYTES || !text.trim_start().starts_with('{') {
-            return Document::toml(origin, text.into(), true);
+            return Document::toml(file_name, text.into(), true);
         }
 
-        let toml =
-            json_to_toml(text).map_err(|error| Error::invalid(format!("{origin}: invalid JSON: {error}")))?;
-        Document::toml(origin, toml.into(), false)
+        let toml = json_to_toml(text)
+            .map_err(|error| Error::invalid(format!("{file_name}: invalid JSON: {error}")))?;
+        Document::toml(file_name, toml.into(), false)
     }
 
     /// Takes TOML that a program has put together. Errors name no lines, which are not the author's.
-    pub fn generated(origin: &'a str, toml: &'a str) -> Result<Self> {
-        Document::toml(origin, toml.into(), false)
+    pub fn generated(file_name: &'a str, toml: &'a str) -> Result<Self> {
+        Document::toml(file_name, toml.into(), false)
     }
 
-    fn toml(origin: &'a str, toml: Cow<'a, str>, has_lines: bool) -> Result<Self> {
-        check_size(&toml).map_err(|error| error.within(origin))?;
-        Ok(Document { origin, toml, has_lines })
+    fn toml(file_name: &'a str, toml: Cow<'a, str>, has_lines: bool) -> Result<Self> {
+        check_size(&toml).map_err(|error| error.within(file_name))?;
+        Ok(Document { file_name, toml, has_lines })
     }
 
     /// Deserializes the document, with the errors of [`read_toml`].
@@ -76,13 +76,13 @@ impl<'a> Document<'a> {
         toml::from_str(&self.toml).map_err(|error| self.locate(&error))
     }
 
-    /// `origin:line` for an offset. Offset 0 stands for the whole document, which has no line.
+    /// `file_name:line` for an offset. Offset 0 stands for the whole document, which has no line.
     pub fn position(&self, offset: usize) -> String {
         match self.toml.as_bytes().get(..offset).filter(|before| self.has_lines && !before.is_empty()) {
             Some(before) => {
-                format!("{}:{}", self.origin, 1 + before.iter().filter(|byte| **byte == b'\n').count())
+                format!("{}:{}", self.file_name, 1 + before.iter().filter(|byte| **byte == b'\n').count())
             }
-            None => self.origin.to_owned(),
+            None => self.file_name.to_owned(),
         }
     }
 

@@ -224,7 +224,7 @@ impl MapId {
     pub const WATERMARKS: MapId = Self::HIDDEN;
     /// The table of the positions of all update jobs.
     pub const JOB_POSITIONS: MapId = MapId(Self::HIDDEN.0 + Self::MAX_MAPS);
-    const MARKS: u8 = 126;
+    const DELIVERY_WATERMARKS: u8 = 126;
     const OUTBOX: u8 = 127;
 
     /// The table in which a store keeps the window states of this map's entities, or of this section's.
@@ -244,8 +244,8 @@ impl MapId {
 
     /// The table that holds, for each partition, the number of the last event of this map that was delivered
     /// from there. It also has the times of expired events.
-    pub fn marks(self) -> MapId {
-        self.part(Self::MARKS).window_states()
+    pub fn delivery_watermarks(self) -> MapId {
+        self.part(Self::DELIVERY_WATERMARKS).window_states()
     }
 
     /// Whether this is the [outbox](MapId::outbox) of a map.

@@ -192,7 +192,7 @@ async fn a_query_past_its_deadline_does_not_look_complete() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_frame_of_long_updates_is_carried_out_in_many_turns() {
+async fn a_frame_of_long_updates_is_carried_out_in_many_slices() {
     const UPDATES: u64 = 40;
     let node = node::start().await;
     let map = node.payments().await;
@@ -215,7 +215,7 @@ async fn a_frame_of_long_updates_is_carried_out_in_many_turns() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_writes_to_a_key_keep_their_order_in_a_frame_of_many_turns() {
+async fn the_writes_to_a_key_keep_their_order_in_a_frame_of_many_slices() {
     const WRITES: u64 = 3_000;
     let node = node::start().await;
     let map = node.blobs().await;

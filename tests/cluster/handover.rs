@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use embergrid_base::row::schema_file::MapFile;
 use embergrid_catalog::Command;
-use embergrid_core::partition::{Op, Origin, Outcome, PutMode, Request};
+use embergrid_core::partition::{Op, Outcome, PutMode, ReplyTo, Request};
 use embergrid_node::runtime::{Grid, Options};
 use embergrid_types::{Class, Key, KeyKind, MapId, RequestId, Result, SessionId};
 use tokio::task::JoinSet;
@@ -19,7 +19,7 @@ const CALLERS: usize = 16;
 fn put(map: MapId, key: i64, session: SessionId, number: u64) -> Request {
     let value = Bytes::from(number.to_string());
     Request {
-        origin: Origin::default(),
+        reply_to: ReplyTo::default(),
         id: Some(RequestId { session, number }),
         acknowledged_below: number,
         fingerprint: Default::default(),
@@ -28,7 +28,7 @@ fn put(map: MapId, key: i64, session: SessionId, number: u64) -> Request {
         op: Op::Put { value, mode: PutMode::Always, want_old: true, ttl: None },
         deadline_us: None,
         precedence: Default::default(),
-        turns: Vec::new(),
+        ranks: Vec::new(),
     }
 }
 

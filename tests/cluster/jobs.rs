@@ -167,13 +167,13 @@ async fn a_row_that_is_written_meanwhile_keeps_its_own_score() {
                 let mut last: BTreeMap<i64, (RowVersion, Option<f32>)> = BTreeMap::new();
                 let own: Vec<(i64, Value)> =
                     rows.into_iter().filter(|(id, _)| id.rem_euclid(4) == nth).collect();
-                let mut turn = 0.0;
+                let mut round = 0.0;
                 while !stop.load(Ordering::Relaxed) {
-                    turn += 1.0;
+                    round += 1.0;
                     for some in own.chunks(64) {
                         let mut some = some.to_vec();
                         for (_, row) in &mut some {
-                            row["mean_radius"] = json!(6.0 + turn % 20.0);
+                            row["mean_radius"] = json!(6.0 + round % 20.0);
                         }
                         let puts = map.put_all(some.iter().map(|(id, row)| (*id, row))).await.unwrap();
                         for ((id, _), put) in some.iter().zip(puts) {

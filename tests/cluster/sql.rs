@@ -60,7 +60,7 @@ async fn a_condition_on_the_key_finds_it_under_any_affinity() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn lookups_and_groups_continue_over_many_turns_and_pages() {
+async fn lookups_and_groups_continue_over_many_slices_and_pages() {
     const ROWS: i64 = 4_000;
     let cluster = Cluster::found_with(2, Options { partition_count: 7, ..options() }).await;
     let client = cluster.client(0).await;

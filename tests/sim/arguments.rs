@@ -26,7 +26,7 @@ pub(crate) struct Arguments {
     /// A source writes a scored map, and two sinks follow it.
     connectors: bool,
     /// The source reads a table whose rows keep changing.
-    origin: bool,
+    upstream: bool,
     /// Writes have idempotency keys.
     keyed: bool,
     /// Nodes keep their rows on disks.
@@ -104,7 +104,7 @@ impl Arguments {
                 "--rollouts" => read.rollouts = true,
                 "--processors" => read.processors = true,
                 "--connectors" => read.connectors = true,
-                "--origin" => read.origin = true,
+                "--upstream" => read.upstream = true,
                 "--keyed" => read.keyed = true,
                 "--durable" => read.durable = true,
                 "--all-modes" => read.all_modes = true,
@@ -130,18 +130,18 @@ impl Arguments {
 
     /// What a seed of the cluster is to show.
     pub(crate) fn plan(&self) -> Plan {
-        let workloads = [self.rolling, self.context, self.erasures, self.connectors, self.origin]
+        let workloads = [self.rolling, self.context, self.erasures, self.connectors, self.upstream]
             .into_iter()
             .filter(|is_on| *is_on)
             .count();
         assert!(
             workloads <= 1,
-            "--rolling, --context, --erasures, --connectors and --origin are workloads: choose one"
+            "--rolling, --context, --erasures, --connectors and --upstream are workloads: choose one"
         );
         let plan = if self.short {
             Plan::short()
-        } else if self.origin {
-            Plan::of_origin()
+        } else if self.upstream {
+            Plan::of_upstream()
         } else {
             Plan::full()
         };
@@ -154,8 +154,8 @@ impl Arguments {
             erasures: self.erasures,
             rollouts: self.rollouts,
             processors: self.processors,
-            connectors: self.connectors || self.origin,
-            origin: self.origin,
+            connectors: self.connectors || self.upstream,
+            upstream: self.upstream,
             keyed: self.keyed,
             durable: self.durable,
             only: self.only.clone(),

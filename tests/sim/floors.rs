@@ -134,7 +134,7 @@ const CONNECTORS: [(&str, u64); 21] = [
 ];
 
 /// The same with an origin that keeps changing.
-pub(crate) const ORIGIN: [(&str, u64); 10] = [
+pub(crate) const UPSTREAM: [(&str, u64); 10] = [
     ("promotions", 250),
     ("handed_over", 400),
     ("orders", 12_000),
@@ -200,7 +200,7 @@ pub(crate) fn reached(plan: &Plan, seen: &Seen, seeds: u64) -> Vec<Floor> {
     let floor = |(name, least)| Floor { name, least, reached: count(name) * 100 / seeds };
     let table = match (plan.durable, plan.rolling) {
         _ if plan.rollouts => &ROLLOUTS[..],
-        _ if plan.origin => &ORIGIN[..],
+        _ if plan.upstream => &UPSTREAM[..],
         _ if plan.erasures => &ERASURES[..],
         _ if plan.processors => &PROCESSORS[..],
         (true, _) if plan.connectors => &CONNECTORS[1..],

@@ -22,7 +22,7 @@
 //! - `--context` has clients that write events and labels to a map with windows of other entities and a
 //!   lookup;
 //! - `--connectors` has a source that writes a scored map, and two sinks that follow it;
-//! - `--origin` has that source read a table whose rows keep changing, into a map of events whose features
+//! - `--upstream` has that source read a table whose rows keep changing, into a map of events whose features
 //!   get copies;
 //! - `--durable` gives the nodes disks that lose, tear, flip, fill up and fail, and has all of them down at
 //!   once;

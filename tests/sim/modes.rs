@@ -28,8 +28,8 @@ const MODES: [(&str, u64); 22] = [
     ("--processors --rollouts", 3),
     ("--keyed", 6),
     ("--keyed --durable", 4),
-    ("--origin", 15),
-    ("--origin --durable", 5),
+    ("--upstream", 15),
+    ("--upstream --durable", 5),
 ];
 
 /// The seeds of each mode whose traces are printed. The seed modulo 8 selects the faults of disks.

@@ -27,8 +27,8 @@ const A_DAY: usize = 5;
 /// The seed that has last caught each mutant, by name. An outdated one costs time, and nothing else.
 const RECORD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/sim/mutant_seeds.json");
 
-/// The faults that the three rules of `--origin` must catch.
-const OF_ORIGIN: [Mutant; 7] = [
+/// The faults that the three rules of `--upstream` must catch.
+const OF_UPSTREAM: [Mutant; 7] = [
     // No served value ever changes.
     Mutant::RewritesEvents,
     // Each event counts once.
@@ -192,8 +192,8 @@ fn plans_for(mutant: Mutant) -> fn(u64) -> Plan {
     if mutant == Mutant::JobDecidesAgain {
         return processors;
     }
-    if OF_ORIGIN.contains(&mutant) {
-        return |_| Plan::of_origin();
+    if OF_UPSTREAM.contains(&mutant) {
+        return |_| Plan::of_upstream();
     }
     let breaks = |rule| mutant.rule().starts_with(&format!("Rule {rule}:"));
     if breaks(95) {

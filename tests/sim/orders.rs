@@ -66,7 +66,7 @@ impl Setup {
 
 /// The map, a model and rules that read it, and its connectors.
 pub(crate) fn birth(setup: Setup) -> [Command; 4] {
-    let origin = match setup.protocol {
+    let upstream = match setup.protocol {
         Protocol::Postgres => "connection = 'database'\ntable = 'origin'",
         Protocol::Debezium => {
             "connection = 'broker'\ntopic = 'origin'\nenvelope = 'debezium'\norder = 'split'"
@@ -74,7 +74,7 @@ pub(crate) fn birth(setup: Setup) -> [Command; 4] {
     };
     let delete_label = if setup.has_delete_label { "delete_label = 'is_deleted'" } else { "" };
     let source = format!(
-        "{origin}
+        "{upstream}
         start = 'latest'
         {delete_label}
         where = \"status <> '{DRAFT}'\"

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use embergrid_api::resource::{Source, map::MapSpec};
+use embergrid_api::resource::{ResourceFile, map::MapSpec};
 use embergrid_base::row::{Builder, Patcher, RowRef, Scalar, Schema, schema_file::MapFile};
 use embergrid_catalog::{ChangeSet, Command, ConnectorSupport};
 use embergrid_core::partition::{RecordOp, Replacement};
@@ -124,7 +124,7 @@ pub(crate) fn birth(dice: &mut Dice) -> [Command; 3] {
     let reads_table = percentile % 4 == 3;
     let is_rolling = !reads_table && percentile < 80;
     let has_context = !reads_table && percentile < 25;
-    let origin = match percentile % 4 {
+    let upstream = match percentile % 4 {
         _ if reads_table => "connection = 'database'\ntable = 'origin'",
         1 => "connection = 'broker'\ntopic = 'readings'\norder = 'split'",
         _ => "connection = 'broker'\ntopic = 'readings'\norder = 'time'",
@@ -133,7 +133,7 @@ pub(crate) fn birth(dice: &mut Dice) -> [Command; 3] {
     [
         Command::apply_map(&map(is_rolling, has_context)),
         Command::apply_binding(&binding),
-        Command::Apply(connectors(MAP, has_context, &format!("{origin}\nstart = 'earliest'"))),
+        Command::Apply(connectors(MAP, has_context, &format!("{upstream}\nstart = 'earliest'"))),
     ]
 }
 
@@ -171,8 +171,8 @@ fn map(is_rolling: bool, has_context: bool) -> MapFile {
     MapSpec::parse_file("readings.toml", &text).unwrap()
 }
 
-/// The source of a map, with these keys for its `origin`, and the map's sinks.
-pub(crate) fn connectors(map: &str, is_live: bool, origin: &str) -> ChangeSet {
+/// The source of a map, with these keys for its `upstream`, and the map's sinks.
+pub(crate) fn connectors(map: &str, is_live: bool, upstream: &str) -> ChangeSet {
     let [table, topic] = SINKS;
     let sink = format!("map = '{map}'\nsnapshot = true\nremovals = 'delete'");
     let text = format!(
@@ -185,7 +185,7 @@ pub(crate) fn connectors(map: &str, is_live: bool, origin: &str) -> ChangeSet {
         database = 'grid'
         user = 'grid'
         [source.{SOURCE}]
-        {origin}
+        {upstream}
         map = '{map}'
         live = {is_live}
         [sink.{table}]
@@ -197,5 +197,5 @@ pub(crate) fn connectors(map: &str, is_live: bool, origin: &str) -> ChangeSet {
         topic = 'scored'
         {sink}"
     );
-    ChangeSet::parse(&[Source { place: "connectors.toml".into(), text }], None).unwrap()
+    ChangeSet::parse(&[ResourceFile { place: "connectors.toml".into(), text }], None).unwrap()
 }

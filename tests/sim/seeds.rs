@@ -15,7 +15,7 @@ use super::{
 /// Operations of definite outcome, without which a seed does not count. An origin that is one writer gets to
 /// few of them.
 fn fewest_operations(plan: &Plan) -> u64 {
-    if plan.origin { 500 } else { 2_000 }
+    if plan.upstream { 500 } else { 2_000 }
 }
 
 /// A way to run a seed.

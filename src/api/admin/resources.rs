@@ -8,7 +8,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::resource::{Applied, Resource, Source, Target};
+use crate::resource::{Applied, Resource, ResourceFile, Target};
 
 /// Creates or changes the resources that documents declare: all of them, or none. It never deletes one.
 ///
@@ -18,7 +18,7 @@ use crate::resource::{Applied, Resource, Source, Target};
 #[serde(deny_unknown_fields)]
 pub struct Apply {
     /// TOML or JSON: tables `[KIND.NAME]`, a schema file, a binding file, or resources as `Get` returns them.
-    pub documents: Vec<Source>,
+    pub documents: Vec<ResourceFile>,
     /// Checks everything and reports the outcomes, but changes nothing.
     #[serde(default)]
     pub dry_run: bool,
@@ -134,7 +134,10 @@ pub struct RemoveProcessor {
 impl Apply {
     /// A request that applies one document. `place` names the document in errors.
     pub fn document(place: &str, text: impl Into<String>) -> Self {
-        Apply { documents: vec![Source { place: place.to_owned(), text: text.into() }], ..Apply::default() }
+        Apply {
+            documents: vec![ResourceFile { place: place.to_owned(), text: text.into() }],
+            ..Apply::default()
+        }
     }
 
     /// Requires the document to define one resource of this kind. With a `name`, the document may be the spec

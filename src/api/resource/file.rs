@@ -41,7 +41,7 @@ type Node<'a> = Spanned<DeValue<'a>>;
 /// The text of a document that declares resources.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Source {
+pub struct ResourceFile {
     /// The name of the document in errors, such as its path.
     pub place: String,
     /// TOML or JSON.

@@ -44,7 +44,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 pub use self::{
     applied::{Applied, Outcome},
     diff::diff,
-    file::{Declaration, Named, Source, SpecError, Syntax, Target, declarations, unknown_kind},
+    file::{Declaration, Named, ResourceFile, SpecError, Syntax, Target, declarations, unknown_kind},
     json::Json,
     print::{toml_file, toml_section},
 };

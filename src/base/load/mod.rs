@@ -12,22 +12,22 @@ mod bulk;
 mod pace;
 mod past_events;
 mod plan;
+mod ranks;
 mod report;
 #[cfg(test)]
 mod tests;
-mod turns;
 
 use std::{collections::BTreeSet, time::Duration};
 
 pub use bulk::{Attempt, date_batch};
 use bulk::{BulkWrite, Sequencer};
-use embergrid_types::{Class, Error, Key, Result, Turn};
+use embergrid_types::{BatchRank, Class, Error, Key, Result};
 use pace::Pace;
 pub use pace::{BATCH_BYTES, BATCH_ROWS};
 pub use past_events::PastEventsCheck;
 pub use plan::{LoadMode, LoadOptions, LoadPlan, LoadTarget};
+pub use ranks::{ORDERED_ROWS, admissible_row, assign_ranks};
 pub use report::LoadReport;
-pub use turns::{ORDERED_ROWS, admissible_row, assign_turns};
 
 use crate::row::{EmptyKeys, event_order, ignored_warning, uncounted_warning};
 
@@ -260,10 +260,10 @@ impl<T> Load<T> {
 
     /// Notes for the report whether a row of a batch was written although an earlier row that shares a window
     /// state with it has to be sent again.
-    pub fn check_order(&mut self, turns: &[Vec<Turn>], answers: &[Result<T>]) {
+    pub fn check_order(&mut self, ranks: &[Vec<BatchRank>], answers: &[Result<T>]) {
         let mut skipped = BTreeSet::new();
-        for (turns, answer) in turns.iter().zip(answers) {
-            let mut windows = turns.iter().map(|turn| turn.window);
+        for (ranks, answer) in ranks.iter().zip(answers) {
+            let mut windows = ranks.iter().map(|batch_rank| batch_rank.window);
             match answer {
                 Ok(_) => self.is_unordered |= windows.any(|window| skipped.contains(&window)),
                 Err(error) if error.is_transient() || error.class == Class::Conflict => {

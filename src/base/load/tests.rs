@@ -91,7 +91,7 @@ fn incomplete_history_is_not_replayed() {
 fn the_report_warns_if_a_row_has_overtaken_one_that_is_sent_again() {
     let warns = |answers: [Result<()>; 2]| {
         let mut load = load(LoadMode::Live, None);
-        load.check_order(&assign_turns(7, &[[WindowKey { section: 0, entity: 1 }]; 2]), &answers);
+        load.check_order(&assign_ranks(7, &[[WindowKey { section: 0, entity: 1 }]; 2]), &answers);
         load.report("m", Ok(false)).warnings == [UNORDERED_WARNING]
     };
     assert!(warns([Err(Error::conflict("overtaken")), Ok(())]));

@@ -39,7 +39,7 @@ pub fn check(schema: &Schema, row: RowRef<'_>, writer: Writer) -> Result<()> {
     }
 
     if let Some(at) =
-        set_bits(row.marks()).filter_map(|rank| schema.at_slot(rank)).find(|at| !row.is_null(*at))
+        set_bits(row.missing_flags()).filter_map(|rank| schema.at_slot(rank)).find(|at| !row.is_null(*at))
     {
         return Err(Error::invalid(format!(
             "the column `{}` has a value, and is marked as missing",

@@ -3,7 +3,7 @@
 use embergrid_types::SchemaId;
 use serde::{Deserialize, Serialize};
 
-use super::{BACKFILL, Kind, LABELS_SENT, ORIGIN_PREFIX};
+use super::{BACKFILL, Kind, LABELS_SENT, PROVENANCE_PREFIX};
 
 /// A named, typed column.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -65,7 +65,7 @@ impl Column {
     #[inline]
     pub fn is_internal(&self) -> bool {
         self.is_derived
-            && (self.name == BACKFILL || self.name == LABELS_SENT || self.name.starts_with(ORIGIN_PREFIX))
+            && (self.name == BACKFILL || self.name == LABELS_SENT || self.name.starts_with(PROVENANCE_PREFIX))
     }
 
     /// Lets it be null.

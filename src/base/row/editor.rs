@@ -25,7 +25,7 @@ pub struct Editor<'s> {
     /// The row. Until [`finish`](Self::finish), its missing flags may end with zero bytes.
     bytes: Vec<u8>,
     /// The offset of the missing flags.
-    marks_at: usize,
+    missing_flags_at: usize,
 }
 
 impl<'s> Editor<'s> {
@@ -37,18 +37,18 @@ impl<'s> Editor<'s> {
     #[inline]
     pub fn new(schema: &'s Schema, row: &[u8]) -> Result<Self> {
         let row = RowRef::trusted(schema, row)?;
-        let Some(marks_at) = marks_at(row) else { return Editor::repack(schema, row) };
+        let Some(missing_flags_at) = missing_flags_at(row) else { return Editor::repack(schema, row) };
         let mut bytes = Vec::with_capacity(row.bytes().len() + SPARE_BYTES);
         bytes.extend_from_slice(row.bytes());
-        Ok(Editor { schema, layout: schema.layout(), bytes, marks_at })
+        Ok(Editor { schema, layout: schema.layout(), bytes, missing_flags_at })
     }
 
     /// Takes the row out of a buffer, without a copy. Returns `None`, and leaves the buffer as it is, if the
     /// row has to be repacked.
     #[inline]
     pub fn take(schema: &'s Schema, row: &mut Vec<u8>) -> Option<Self> {
-        let marks_at = marks_at(RowRef::trusted(schema, row).ok()?)?;
-        Some(Editor { schema, layout: schema.layout(), bytes: std::mem::take(row), marks_at })
+        let missing_flags_at = missing_flags_at(RowRef::trusted(schema, row).ok()?)?;
+        Some(Editor { schema, layout: schema.layout(), bytes: std::mem::take(row), missing_flags_at })
     }
 
     /// A row of nulls.
@@ -57,7 +57,7 @@ impl<'s> Editor<'s> {
             schema,
             layout: schema.layout(),
             bytes: blank(schema),
-            marks_at: schema.layout().variable_at,
+            missing_flags_at: schema.layout().variable_at,
         }
     }
 
@@ -71,7 +71,7 @@ impl<'s> Editor<'s> {
         let bytes = builder.finish_partial()?;
 
         let columns = schema.columns();
-        let mut editor = Editor { schema, layout: schema.layout(), marks_at: bytes.len(), bytes };
+        let mut editor = Editor { schema, layout: schema.layout(), missing_flags_at: bytes.len(), bytes };
         editor.mark(
             (0..columns.len()).filter(|at| row.is_stale(*at) || (!columns[*at].is_score && row.lacks(*at))),
         );
@@ -113,8 +113,8 @@ impl<'s> Editor<'s> {
 
         row[start..start + N].copy_from_slice(&value);
         row[HEADER_BYTES + byte] &= others;
-        if let Some(marks) = row.get_mut(self.marks_at + byte) {
-            *marks &= others;
+        if let Some(missing_flags) = row.get_mut(self.missing_flags_at + byte) {
+            *missing_flags &= others;
         }
     }
 
@@ -133,20 +133,20 @@ impl<'s> Editor<'s> {
             Span::Fixed { at, len } => store(&mut self.bytes[self.layout.fixed_at + at..][..len], value),
             // A row that is too long by now may be shortened by a later value, so the exact limit is checked
             // only in `finish`.
-            Span::Variable { .. } if self.marks_at > 2 * MAX_ROW_BYTES => {
-                return Err(too_long(self.marks_at));
+            Span::Variable { .. } if self.missing_flags_at > 2 * MAX_ROW_BYTES => {
+                return Err(too_long(self.missing_flags_at));
             }
             Span::Variable { index } => {
-                let marks = self.bytes.len() - self.marks_at;
+                let missing_flags = self.bytes.len() - self.missing_flags_at;
                 splice(&mut self.bytes, self.layout, index, value)
                     .ok_or_else(|| Error::internal("the offsets of a row are out of bounds"))?;
-                self.marks_at = self.bytes.len().saturating_sub(marks);
+                self.missing_flags_at = self.bytes.len().saturating_sub(missing_flags);
             }
         }
 
         mark(&mut self.bytes, slot.rank(), value.is_null());
-        if let Some(marks) = self.bytes.get_mut(self.marks_at + slot.rank() / 8) {
-            *marks &= !(1 << (slot.rank() % 8));
+        if let Some(missing_flags) = self.bytes.get_mut(self.missing_flags_at + slot.rank() / 8) {
+            *missing_flags &= !(1 << (slot.rank() % 8));
         }
         Ok(())
     }
@@ -175,23 +175,23 @@ impl<'s> Editor<'s> {
     /// Marks columns as missing, or score columns as stale. Their values stay.
     pub fn mark(&mut self, columns: impl IntoIterator<Item = usize>) {
         for slot in columns.into_iter().filter_map(|at| self.schema.slot(at)) {
-            self.marks()[slot.rank() / 8] |= 1 << (slot.rank() % 8);
+            self.missing_flags()[slot.rank() / 8] |= 1 << (slot.rank() % 8);
         }
     }
 
     /// Marks all rolling features, context and computed columns as missing.
     pub fn mark_derived(&mut self) {
         let derived = self.schema.derived().bitmap();
-        for (marks, derived) in self.marks().iter_mut().zip(derived) {
-            *marks |= derived;
+        for (missing_flags, derived) in self.missing_flags().iter_mut().zip(derived) {
+            *missing_flags |= derived;
         }
     }
 
     /// The missing flags, extended so that they have a bit for every column.
     #[inline]
-    fn marks(&mut self) -> &mut [u8] {
-        self.bytes.resize(self.marks_at + self.layout.slots.div_ceil(8), 0);
-        &mut self.bytes[self.marks_at..]
+    fn missing_flags(&mut self) -> &mut [u8] {
+        self.bytes.resize(self.missing_flags_at + self.layout.slots.div_ceil(8), 0);
+        &mut self.bytes[self.missing_flags_at..]
     }
 
     /// Makes columns null and missing. The errors are those of [`set`](Self::set).
@@ -202,7 +202,7 @@ impl<'s> Editor<'s> {
     /// Copies columns with their missing flags from a row that the same schema reads. The errors are those of
     /// [`set`](Self::set).
     pub fn copy(&mut self, from: RowRef<'_>, columns: impl IntoIterator<Item = usize>) -> Result<()> {
-        let has_marks = has_marks(from);
+        let has_missing_flags = has_missing_flags(from);
         let cells = from.cells();
 
         columns.into_iter().try_for_each(|at| {
@@ -214,7 +214,9 @@ impl<'s> Editor<'s> {
                 }
                 _ => self.set(at, from.value(at))?,
             }
-            if has_marks && (from.is_stale(at) || (!self.schema.columns()[at].is_score && from.lacks(at))) {
+            if has_missing_flags
+                && (from.is_stale(at) || (!self.schema.columns()[at].is_score && from.lacks(at)))
+            {
                 self.mark([at]);
             }
             Ok(())
@@ -228,7 +230,9 @@ impl<'s> Editor<'s> {
     #[inline]
     pub fn finish(mut self) -> Result<Vec<u8>> {
         // In the canonical form, the missing flags have no trailing zero bytes.
-        while self.bytes.len() > self.marks_at && self.bytes.pop_if(|marks| *marks == 0).is_some() {}
+        while self.bytes.len() > self.missing_flags_at
+            && self.bytes.pop_if(|missing_flags| *missing_flags == 0).is_some()
+        {}
         if self.bytes.len() > MAX_ROW_BYTES { Err(too_long(self.bytes.len())) } else { Ok(self.bytes) }
     }
 }
@@ -263,7 +267,7 @@ pub fn keep_missing(
     after: Vec<u8>,
     takes_missing: impl Fn(usize) -> bool,
 ) -> Result<Vec<u8>> {
-    if !has_marks(before) {
+    if !has_missing_flags(before) {
         return Ok(after);
     }
 
@@ -276,14 +280,14 @@ pub fn keep_missing(
 
 /// The offset of the missing flags of a row; `None` unless it has the present layout.
 #[inline]
-fn marks_at(row: RowRef<'_>) -> Option<usize> {
-    Some(row.bytes().len() - row.marks().len())
+fn missing_flags_at(row: RowRef<'_>) -> Option<usize> {
+    Some(row.bytes().len() - row.missing_flags().len())
         .filter(|at| row.schema_id() == row.schema().id() && *at >= row.schema().layout().variable_at)
 }
 
 /// Whether a row has missing flags, or would get some if it were repacked.
-fn has_marks(row: RowRef<'_>) -> bool {
-    row.has_marks() || row.schema_id() != row.schema().id()
+fn has_missing_flags(row: RowRef<'_>) -> bool {
+    row.has_missing_flags() || row.schema_id() != row.schema().id()
 }
 
 /// The bytes of a value in the variable section.
@@ -360,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mark_outlasts_other_changes_and_ends_with_a_value() {
+    fn a_missing_flag_outlasts_other_changes_and_ends_with_a_value() {
         let schema = samples::schema();
         let bytes = samples::row(&schema);
         let mut editor = Editor::new(&schema, &bytes).unwrap();
@@ -375,8 +379,8 @@ mod tests {
         assert!(check(&schema, row, Writer::Grid).unwrap_err().message.contains("marked as missing"));
         let cleared = [(0, row.value(0)), (10, Scalar::Null), (11, Scalar::Null)];
         assert_eq!(with_scores(&schema, &marked, &cleared).unwrap(), bytes);
-        for marks in [&[1, 0][..], &[0, 0x80], &[0, 0, 1]] {
-            assert!(RowRef::new(&schema, &[&bytes, marks].concat()).is_err(), "{marks:?}");
+        for missing_flags in [&[1, 0][..], &[0, 0x80], &[0, 0, 1]] {
+            assert!(RowRef::new(&schema, &[&bytes, missing_flags].concat()).is_err(), "{missing_flags:?}");
         }
     }
 

@@ -1,7 +1,7 @@
 //! Completes keys that lack their affinity, the part of a key that decides its partition.
 //!
 //! A bulk update may name a payment by its id alone, without its card, so its partition is unknown. The
-//! caller then scans the keys of the map once, and offers each to a [`KeyLookup`], which matches them by id.
+//! caller then scans the keys of the map once, and offers each to a [`KeySearch`], which matches them by id.
 
 use std::collections::BTreeMap;
 
@@ -20,13 +20,13 @@ pub enum Found {
 
 /// Keys without their affinity, and the stored ones that match them so far.
 #[derive(Debug)]
-pub struct KeyLookup(BTreeMap<Key, Found>);
+pub struct KeySearch(BTreeMap<Key, Found>);
 
-impl KeyLookup {
+impl KeySearch {
     /// Looks for those of the keys that have no affinity; none if all have one.
     pub fn new<'a>(keys: impl Iterator<Item = &'a Key>) -> Option<Self> {
         let wanted = keys.filter(|key| key.affinity().is_none()).map(|key| (key.clone(), Found::Absent));
-        Some(KeyLookup(wanted.collect())).filter(|lookup| !lookup.0.is_empty())
+        Some(KeySearch(wanted.collect())).filter(|lookup| !lookup.0.is_empty())
     }
 
     /// Takes the key of a stored row. One without an affinity is the wanted key itself, whatever other rows

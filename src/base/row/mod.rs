@@ -65,7 +65,7 @@ pub use json_text::{
 };
 pub use kind::{Kind, MAX_VECTOR};
 pub use layout::Slot;
-pub use lookup::{Found, KeyLookup};
+pub use lookup::{Found, KeySearch};
 pub use packed::{RowRef, written_under};
 pub use parameters::{MAX_PARAMETER_BYTES, MAX_PARAMETER_VALUES, Parameter, Parameters};
 pub use patch::{Patch, Patcher, ignored_warning, uncounted_warning, write_warnings};
@@ -95,7 +95,7 @@ pub const CORRECTED: &str = "__corrected";
 pub const LABELS_SENT: &str = "__labels_sent";
 /// The prefix of the column that says whose row the value of a `first`, `last` or `sequence` came from. The
 /// feature's name follows.
-pub const ORIGIN_PREFIX: &str = "__from_";
+pub const PROVENANCE_PREFIX: &str = "__from_";
 /// The longest packed row, in bytes.
 pub const MAX_ROW_BYTES: usize = 1 << 20;
 /// The most columns of a schema, scores included.

@@ -214,8 +214,8 @@ impl<'a> RowRef<'a> {
 
     /// Whether any column is marked as missing or stale.
     #[inline]
-    pub fn has_marks(&self) -> bool {
-        !self.marks().is_empty()
+    pub fn has_missing_flags(&self) -> bool {
+        !self.missing_flags().is_empty()
     }
 
     #[inline]
@@ -246,14 +246,14 @@ impl<'a> RowRef<'a> {
 
     /// The bitmap of missing flags, which follows the variable section.
     #[inline]
-    pub(super) fn marks(&self) -> &'a [u8] {
+    pub(super) fn missing_flags(&self) -> &'a [u8] {
         let variable = self.layout.variables().checked_sub(1).and_then(|last| self.end_of(last));
         self.bytes.get(self.layout.variable_at + variable.unwrap_or(0)..).unwrap_or_default()
     }
 
     #[inline]
     fn is_marked(&self, slot: Slot) -> bool {
-        slot_bit(self.marks(), slot).unwrap_or(false)
+        slot_bit(self.missing_flags(), slot).unwrap_or(false)
     }
 
     /// The end offset of an element of the variable section.
@@ -289,7 +289,8 @@ impl<'a> RowRef<'a> {
         // Any bytes after the variable section are the missing flags. They have no trailing zero byte, and no
         // bit beyond the last column.
         if start != variable
-            && (self.bytes.last() == Some(&0) || set_bits(self.marks()).any(|rank| rank >= layout.slots))
+            && (self.bytes.last() == Some(&0)
+                || set_bits(self.missing_flags()).any(|rank| rank >= layout.slots))
         {
             return Err(malformed("it has bytes that belong to no column"));
         }

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     ADMITTED, BACKFILL, CONTEXT, CORRECTED, CREATED, Column, Kind, LABELS_ADMITTED, LABELS_SENT, MAX_COLUMNS,
-    MAX_NAME_BYTES, MAX_ROW_BYTES, ORIGIN_PREFIX,
+    MAX_NAME_BYTES, MAX_ROW_BYTES, PROVENANCE_PREFIX,
     layout::{Layout, Slot, SlotSet},
 };
 
@@ -326,7 +326,7 @@ impl Schema {
 
 fn validate(column: &Column) -> Result<()> {
     // A provenance column is a feature's name behind a reserved prefix, so the rest of its name is checked.
-    let name = match column.name.strip_prefix(ORIGIN_PREFIX) {
+    let name = match column.name.strip_prefix(PROVENANCE_PREFIX) {
         Some(feature) if column.is_derived => feature,
         _ => column.name.as_str(),
     };

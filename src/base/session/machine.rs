@@ -27,7 +27,7 @@ pub struct Session<O> {
     /// Seeds the jitter of retries.
     pub(super) seed: u64,
     /// Operations without a reply, by tag.
-    pub(super) pending: Slab<Pending<O>>,
+    pub(super) unanswered: Slab<Unanswered<O>>,
     /// Counts submitted operations.
     submitted: u64,
     /// The number of operations in [`State::Delayed`].
@@ -48,7 +48,7 @@ pub struct Session<O> {
 
 /// An operation without a reply.
 #[derive(Debug)]
-pub(super) struct Pending<O> {
+pub(super) struct Unanswered<O> {
     pub(super) op: O,
     /// Its sequence number, in the order of submission.
     pub(super) order: u64,
@@ -69,7 +69,7 @@ pub(super) struct Pending<O> {
     pub(super) is_in_doubt: bool,
 }
 
-impl<O: Operation> Pending<O> {
+impl<O: Operation> Unanswered<O> {
     /// The caller's error when the operation is given up. Only `unavailable` and `deadline` admit that a
     /// write may have taken effect.
     pub(super) fn failure(&self, cause: Error) -> Error {
@@ -103,7 +103,7 @@ impl<O: Operation> Session<O> {
         Session {
             limits,
             seed,
-            pending: Slab::new(),
+            unanswered: Slab::new(),
             submitted: 0,
             delayed: 0,
             numbers: RequestNumbers::new(),
@@ -137,7 +137,7 @@ impl<O: Operation> Session<O> {
 
         self.submitted += 1;
         // Fewer than 2^32 operations fit in memory.
-        let tag = self.pending.insert(Pending {
+        let tag = self.unanswered.insert(Unanswered {
             op,
             order: self.submitted,
             number: 0,
@@ -162,36 +162,36 @@ impl<O: Operation> Session<O> {
 
         let mut count = 0;
         let mut bytes = 0;
-        while let Some((tag, pending)) =
-            queue.front().and_then(|tag| Some((*tag, self.pending.get_mut(*tag as usize)?)))
+        while let Some((tag, unanswered)) =
+            queue.front().and_then(|tag| Some((*tag, self.unanswered.get_mut(*tag as usize)?)))
         {
-            let size = pending.op.bytes();
+            let size = unanswered.op.bytes();
             if count > 0 && bytes + size > self.limits.frame_bytes {
                 break;
             }
 
             // A write is numbered when it is first sent. If too many numbers are unanswered, the frame ends
             // here.
-            let is_renumbered = Mutant::Renumbers.is_on() && pending.retries > 0;
-            if (pending.number == 0 || is_renumbered) && pending.op.is_write() {
+            let is_renumbered = Mutant::Renumbers.is_on() && unanswered.retries > 0;
+            if (unanswered.number == 0 || is_renumbered) && unanswered.op.is_write() {
                 match self.numbers.allocate(self.limits.max_outstanding) {
-                    Some(number) => pending.number = number,
+                    Some(number) => unanswered.number = number,
                     None => break,
                 }
             }
 
-            debug_assert!(pending.state == State::Queued, "an operation is in flight on two links");
-            debug_assert!(pending.caller.is_some(), "an operation is sent after its caller has given up");
+            debug_assert!(unanswered.state == State::Queued, "an operation is in flight on two links");
+            debug_assert!(unanswered.caller.is_some(), "an operation is sent after its caller has given up");
             debug_assert!(
-                pending.number == 0 || pending.number >= self.numbers.acknowledged_below(),
+                unanswered.number == 0 || unanswered.number >= self.numbers.acknowledged_below(),
                 "a write is sent after its number was settled"
             );
 
-            pending.state = State::Sent(link);
-            pending.sent_us = now_us;
-            pending.attempts += 1;
+            unanswered.state = State::Sent(link);
+            unanswered.sent_us = now_us;
+            unanswered.attempts += 1;
             bytes += size;
-            put(&pending.op, tag, pending.number);
+            put(&unanswered.op, tag, unanswered.number);
             queue.pop_front();
             count += 1;
         }
@@ -220,23 +220,27 @@ impl<O: Operation> Session<O> {
 
     /// The number of operations without a reply.
     pub fn unanswered(&self) -> usize {
-        self.pending.len()
+        self.unanswered.len()
     }
 
     /// Removes an operation and settles its request number. Returns its caller, if there still is one.
     pub(super) fn remove(&mut self, tag: u32) -> Option<Caller> {
-        let pending = self.pending.try_remove(tag as usize)?;
-        if matches!(pending.state, State::Delayed { .. }) {
+        let unanswered = self.unanswered.try_remove(tag as usize)?;
+        if matches!(unanswered.state, State::Delayed { .. }) {
             self.delayed -= 1;
         }
-        if pending.number != 0 {
-            self.numbers.settle(pending.number);
+        if unanswered.number != 0 {
+            self.numbers.settle(unanswered.number);
         }
-        pending.caller
+        unanswered.caller
     }
 
     /// The tags of all operations that satisfy a condition.
-    pub(super) fn tags(&self, condition: impl Fn(&Pending<O>) -> bool) -> Vec<u32> {
-        self.pending.iter().filter(|(_, pending)| condition(pending)).map(|(tag, _)| tag as u32).collect()
+    pub(super) fn tags(&self, condition: impl Fn(&Unanswered<O>) -> bool) -> Vec<u32> {
+        self.unanswered
+            .iter()
+            .filter(|(_, unanswered)| condition(unanswered))
+            .map(|(tag, _)| tag as u32)
+            .collect()
     }
 }

@@ -26,20 +26,20 @@ impl<O: Operation> Session<O> {
         let Some(Link { last_reply_us, window, .. }) = self.links.get_mut(link.0) else { return };
         *last_reply_us = now_us;
 
-        let Some(pending) = self.pending.get(tag as usize) else { return };
-        if pending.state != State::Sent(link) {
+        let Some(unanswered) = self.unanswered.get(tag as usize) else { return };
+        if unanswered.state != State::Sent(link) {
             return;
         }
 
-        window.note_reply(pending.sent_us);
+        window.note_reply(unanswered.sent_us);
         // Only writes that succeed at their first attempt are samples of latency. Reads and refusals need no
         // replica and no disk, nor does a retry that finds its stored answer (compare Karn's algorithm).
-        if answer.is_ok() && pending.op.is_write() && pending.attempts == 1 {
-            window.note_latency(now_us.saturating_sub(pending.sent_us), now_us);
+        if answer.is_ok() && unanswered.op.is_write() && unanswered.attempts == 1 {
+            window.note_latency(now_us.saturating_sub(unanswered.sent_us), now_us);
         }
 
         match answer {
-            Err(refusal) if pending.caller.is_some() && !refusal.is_final() => {
+            Err(refusal) if unanswered.caller.is_some() && !refusal.is_final() => {
                 self.retry(link, tag, refusal, now_us, answers);
             }
             answer => {
@@ -53,9 +53,9 @@ impl<O: Operation> Session<O> {
     /// Delays an operation until its next retry. If its partition has another primary by now, it is sent
     /// there at once. If its deadline comes first, the refusal is the answer.
     fn retry<A>(&mut self, link: LinkId, tag: u32, refusal: Error, now_us: u64, answers: &mut Answers<A>) {
-        let route = self.pending.get(tag as usize).and_then(|pending| self.route(pending.op.key()));
-        let Some(pending) = self.pending.get_mut(tag as usize) else { return };
-        pending.is_in_doubt |= refusal.class == Class::Unavailable;
+        let route = self.unanswered.get(tag as usize).and_then(|unanswered| self.route(unanswered.op.key()));
+        let Some(unanswered) = self.unanswered.get_mut(tag as usize) else { return };
+        unanswered.is_in_doubt |= refusal.class == Class::Unavailable;
 
         let is_misrouted = matches!(refusal.class, Class::NotPrimary | Class::Unavailable);
         if is_misrouted && route != Some(link) {
@@ -63,31 +63,32 @@ impl<O: Operation> Session<O> {
         }
 
         let backoff = if is_misrouted { &self.limits.misrouted_retry } else { &self.limits.retry };
-        let random = xxh3_64_with_seed(&pending.order.to_le_bytes(), self.seed ^ u64::from(pending.retries));
-        let delay_us = backoff.delay_after(pending.retries, random).as_micros() as u64;
+        let random =
+            xxh3_64_with_seed(&unanswered.order.to_le_bytes(), self.seed ^ u64::from(unanswered.retries));
+        let delay_us = backoff.delay_after(unanswered.retries, random).as_micros() as u64;
         let until_us = now_us + delay_us;
 
         // A retry that is in flight at the deadline turns `overloaded` into an unknown outcome, so it needs
         // time for its reply.
         let reply_us = if is_misrouted { 0 } else { delay_us };
-        let is_too_late = until_us + reply_us >= pending.deadline_us;
+        let is_too_late = until_us + reply_us >= unanswered.deadline_us;
         // A full map may stay full for long. Its retries would take up the session's capacity, and so stall
         // other maps.
         let is_map_full = matches!(refusal.detail.as_deref(), Some(ErrorDetail::FullMap(_)));
         if is_too_late || is_map_full {
-            let error = pending.failure(refusal);
+            let error = unanswered.failure(refusal);
             if let Some(caller) = self.remove(tag) {
                 answers.push((caller, Err(error)));
             }
             return;
         }
 
-        if Mutant::SettlesRefused.is_on() && pending.number != 0 {
-            self.numbers.settle(pending.number);
+        if Mutant::SettlesRefused.is_on() && unanswered.number != 0 {
+            self.numbers.settle(unanswered.number);
         }
-        pending.retries += 1;
-        pending.refusal = Some(Box::new(refusal));
-        pending.state = State::Delayed { until_us, is_misrouted };
+        unanswered.retries += 1;
+        unanswered.refusal = Some(Box::new(refusal));
+        unanswered.state = State::Delayed { until_us, is_misrouted };
         self.delayed += 1;
     }
 }

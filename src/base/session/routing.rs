@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use super::{
     link::LinkId,
-    machine::{Pending, Session, State},
+    machine::{Session, State, Unanswered},
     operation::Operation,
 };
 use crate::topology::partition_of_packed;
@@ -82,18 +82,18 @@ impl<O: Operation> Session<O> {
         }
 
         for tag in tags {
-            let Some(pending) = self.pending.get_mut(*tag as usize) else { continue };
-            if matches!(pending.state, State::Delayed { .. }) {
+            let Some(unanswered) = self.unanswered.get_mut(*tag as usize) else { continue };
+            if matches!(unanswered.state, State::Delayed { .. }) {
                 self.delayed -= 1;
             }
-            pending.state = State::Queued;
-            let Some(pending) = self.pending.get(*tag as usize) else { continue };
-            let link = self.route(pending.op.key());
+            unanswered.state = State::Queued;
+            let Some(unanswered) = self.unanswered.get(*tag as usize) else { continue };
+            let link = self.route(unanswered.op.key());
             self.queue(link).push_back(*tag);
         }
 
-        let pending = &self.pending;
-        let rank = |tag: &u32| pending.get(*tag as usize).map(Pending::rank);
+        let unanswered = &self.unanswered;
+        let rank = |tag: &u32| unanswered.get(*tag as usize).map(Unanswered::rank);
         for queue in self.links.iter_mut().map(|(_, link)| &mut link.queue).chain([&mut self.unrouted]) {
             queue.make_contiguous().sort_by_key(rank);
         }
@@ -107,14 +107,14 @@ impl<O: Operation> Session<O> {
 
     /// Removes the tags of operations that have ended from the send queues.
     pub(super) fn purge_queues(&mut self) {
-        let pending = &self.pending;
+        let unanswered = &self.unanswered;
         for queue in self.links.iter_mut().map(|(_, link)| &mut link.queue).chain([&mut self.unrouted]) {
-            queue.retain(|tag| pending.contains(*tag as usize));
+            queue.retain(|tag| unanswered.contains(*tag as usize));
         }
     }
 }
 
-impl<O> Pending<O> {
+impl<O> Unanswered<O> {
     /// The sort key in a send queue. Operations without a request number come last.
     fn rank(&self) -> (u64, u64) {
         let number = if self.number == 0 { u64::MAX } else { self.number };

@@ -130,7 +130,7 @@ impl<O: Operation> Session<O> {
 
     /// Begins a new session, under another identity.
     fn restart<A>(&mut self, identity: Identity, answers: &mut Answers<A>) {
-        for tag in self.tags(|pending| pending.number != 0 && !Mutant::ResendsInNextSession.is_on()) {
+        for tag in self.tags(|unanswered| unanswered.number != 0 && !Mutant::ResendsInNextSession.is_on()) {
             let lost = Error::unavailable("the session was lost before the write was answered")
                 .hint("it may have taken effect: read the row to find out");
             if let Some(caller) = self.remove(tag) {
@@ -199,12 +199,14 @@ impl<O: Operation> Session<O> {
 
         // An operation whose caller has given up is not sent again. Any other one that was in flight may have
         // been executed.
-        for tag in self.tags(|pending| pending.caller.is_none() && pending.state == State::Sent(id)) {
+        for tag in self.tags(|unanswered| unanswered.caller.is_none() && unanswered.state == State::Sent(id))
+        {
             self.remove(tag);
         }
-        for (tag, pending) in self.pending.iter_mut().filter(|(_, pending)| pending.state == State::Sent(id))
+        for (tag, unanswered) in
+            self.unanswered.iter_mut().filter(|(_, unanswered)| unanswered.state == State::Sent(id))
         {
-            pending.is_in_doubt = true;
+            unanswered.is_in_doubt = true;
             unsent.push(tag as u32);
         }
 

@@ -14,15 +14,16 @@ impl<O: Operation> Session<O> {
     /// disconnects superseded nodes that are silent.
     pub fn handle_tick<A>(&mut self, now_us: u64, answers: &mut Answers<A>) {
         self.end_grace_periods(now_us);
-        if self.pending.is_empty() {
+        if self.unanswered.is_empty() {
             return;
         }
 
         // Waiting does not make an access token valid again.
         let is_refused = |outage: &Error| outage.class == Class::Unauthenticated;
         let is_locked_out = self.last_outage.as_ref().is_some_and(is_refused) && self.is_disconnected();
-        let late =
-            self.tags(|pending| pending.caller.is_some() && (is_locked_out || pending.deadline_us <= now_us));
+        let late = self.tags(|unanswered| {
+            unanswered.caller.is_some() && (is_locked_out || unanswered.deadline_us <= now_us)
+        });
         for tag in &late {
             self.time_out(*tag, answers);
         }
@@ -33,7 +34,7 @@ impl<O: Operation> Session<O> {
         self.disconnect_silent(now_us);
         if self.delayed > 0 {
             let due = self.tags(
-                |pending| matches!(pending.state, State::Delayed { until_us, .. } if until_us <= now_us),
+                |unanswered| matches!(unanswered.state, State::Delayed { until_us, .. } if until_us <= now_us),
             );
             self.enqueue(&due);
         }
@@ -58,15 +59,17 @@ impl<O: Operation> Session<O> {
     /// Answers a caller whose deadline is over. An operation in flight is kept, because its reply settles the
     /// request number.
     fn time_out<A>(&mut self, tag: u32, answers: &mut Answers<A>) {
-        let has_route =
-            self.pending.get(tag as usize).is_some_and(|pending| self.route(pending.op.key()).is_some());
-        let Some(pending) = self.pending.get_mut(tag as usize) else { return };
+        let has_route = self
+            .unanswered
+            .get(tag as usize)
+            .is_some_and(|unanswered| self.route(unanswered.op.key()).is_some());
+        let Some(unanswered) = self.unanswered.get_mut(tag as usize) else { return };
 
-        let is_sent = matches!(pending.state, State::Sent(_));
-        let error = match pending.refusal.take() {
-            _ if is_sent && pending.op.is_write() => unanswered_write(),
+        let is_sent = matches!(unanswered.state, State::Sent(_));
+        let error = match unanswered.refusal.take() {
+            _ if is_sent && unanswered.op.is_write() => unanswered_write(),
             Some(refusal) => *refusal,
-            None if has_route && pending.is_in_doubt && pending.op.is_write() => unanswered_write(),
+            None if has_route && unanswered.is_in_doubt && unanswered.op.is_write() => unanswered_write(),
             None if is_sent => Error::deadline("the read was not answered in time"),
             None if has_route => Error::deadline("the operation could not be sent in time")
                 .hint("too many operations are waiting: send fewer at once"),
@@ -74,9 +77,9 @@ impl<O: Operation> Session<O> {
                 self.last_outage.clone().unwrap_or_else(|| Error::unavailable("no node is connected yet"))
             }
         };
-        let error = pending.failure(error);
+        let error = unanswered.failure(error);
 
-        let caller = if is_sent { pending.caller.take() } else { self.remove(tag) };
+        let caller = if is_sent { unanswered.caller.take() } else { self.remove(tag) };
         if let Some(caller) = caller {
             answers.push((caller, Err(error)));
         }
@@ -104,9 +107,9 @@ impl<O: Operation> Session<O> {
 
     /// The link of each operation in flight whose partition has another primary by now, which can be reached.
     pub(super) fn superseded(&self) -> impl Iterator<Item = LinkId> + '_ {
-        self.pending.iter().filter_map(|(_, pending)| {
-            let State::Sent(link) = pending.state else { return None };
-            let primary = self.primary_of(pending.op.key())?;
+        self.unanswered.iter().filter_map(|(_, unanswered)| {
+            let State::Sent(link) = unanswered.state else { return None };
+            let primary = self.primary_of(unanswered.op.key())?;
             (primary != link && self.is_open(primary)).then_some(link)
         })
     }

@@ -89,10 +89,10 @@ impl<O: Operation> Session<O> {
         }
 
         let misrouted =
-            self.tags(|pending| matches!(pending.state, State::Delayed { is_misrouted: true, .. }));
+            self.tags(|unanswered| matches!(unanswered.state, State::Delayed { is_misrouted: true, .. }));
         for tag in &misrouted {
-            if let Some(pending) = self.pending.get_mut(*tag as usize) {
-                pending.retries = 0;
+            if let Some(unanswered) = self.unanswered.get_mut(*tag as usize) {
+                unanswered.retries = 0;
             }
         }
 

@@ -151,7 +151,7 @@ impl Metadata {
             part.retired.extend(model.versions.keys().filter(|version| !is_used(version)));
             part.versions.retain(|version, _| is_used(version));
             part.aliases.retain(|_, version| is_used(version));
-            part.origins.retain(|version, _| is_used(version));
+            part.provenance.retain(|version, _| is_used(version));
             part.references.retain(|version, _| is_used(version));
             for by_binding in part.references.values_mut() {
                 let renamed = by_binding.iter().map(|(binding, blob)| (target.rename(binding), *blob));

@@ -85,7 +85,8 @@ impl Metadata {
         let mut steps = Vec::new();
         for (name, source) in &mut self.stored.connectors.sources {
             let finished = std::mem::take(&mut Arc::make_mut(source).finished);
-            let files: Vec<_> = finished.iter().map(|(key, mark)| (*key, mark.clone())).collect();
+            let files: Vec<_> =
+                finished.iter().map(|(key, file_checkpoint)| (*key, file_checkpoint.clone())).collect();
             steps.extend(files.chunks(FILES_PER_STEP).map(|files| RestoreStep::FinishedFiles {
                 backup,
                 source: name.clone(),

@@ -48,7 +48,7 @@ use crate::{
     access::disclosure::referenced,
     binding::revision_log,
     command::{Command, Response},
-    model::VersionOrigin,
+    model::VersionProvenance,
     resource::{change_set::ChangeSet, kind_named, kinds},
     state::Catalog,
 };
@@ -101,8 +101,8 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
         Command::Delete { kind, name } => delete(catalog, kind, name),
         Command::AddModel { version, alias, at, by, force: _ } => {
             let by = by.and_then(|id| catalog.user_by_id(id)).map(|user| user.name.clone());
-            let origin = VersionOrigin { at: *at, by };
-            let (response, changed) = models::add(catalog, version, alias.as_deref(), origin)?;
+            let provenance = VersionProvenance { at: *at, by };
+            let (response, changed) = models::add(catalog, version, alias.as_deref(), provenance)?;
             if changed {
                 catalog.resource_versions.record(ModelSpec::KIND, &version.name, catalog.version);
                 revision_log::record_new(catalog, *at);

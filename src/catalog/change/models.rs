@@ -24,7 +24,7 @@ use crate::{
     binding::{Binding, revision_log, shares::ShareCounts},
     command::Response,
     limits::{MAX_ALIASES, MAX_MODEL_VERSIONS, MAX_MODELS, MAX_PORTS},
-    model::{Model, ModelVersion, VersionOrigin, blob::VersionReference, output::OutputSignature},
+    model::{Model, ModelVersion, VersionProvenance, blob::VersionReference, output::OutputSignature},
     state::Catalog,
 };
 
@@ -38,7 +38,7 @@ pub(super) fn add(
     catalog: &mut Catalog,
     version: &ModelVersion,
     alias: Option<&str>,
-    origin: VersionOrigin,
+    provenance: VersionProvenance,
 ) -> Change {
     check_version(version)?;
     let mut model = match catalog.stored.models.get(&version.name) {
@@ -49,10 +49,10 @@ pub(super) fn add(
         }
     };
 
-    let user = origin.by.as_ref().and_then(|name| catalog.users.get(name));
+    let user = provenance.by.as_ref().and_then(|name| catalog.users.get(name));
     let added = add_version(&mut model, version)?;
     if added {
-        model.origins.insert(version.version, origin);
+        model.provenance.insert(version.version, provenance);
     }
     let moved = match alias {
         Some(alias) => point(&mut model, alias, version.version)? != Some(version.version),
@@ -211,7 +211,7 @@ pub(super) fn remove(catalog: &mut Catalog, name: &str, version: u32) -> Change 
     model.versions.remove(&version);
     model.retired.insert(version);
     model.references.remove(&version);
-    model.origins.remove(&version);
+    model.provenance.remove(&version);
     catalog.stored.models.insert(name.to_owned(), Arc::new(model));
     Ok((Response::ModelRemoved, true))
 }

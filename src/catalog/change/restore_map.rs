@@ -131,8 +131,8 @@ fn add_versions(catalog: &mut Catalog, name: &str, saved: &Arc<Model>) -> Result
         model.retired.remove(number);
     }
 
-    for (number, origin) in &saved.origins {
-        model.origins.entry(*number).or_insert_with(|| origin.clone());
+    for (number, provenance) in &saved.provenance {
+        model.provenance.entry(*number).or_insert_with(|| provenance.clone());
     }
     for (number, by_binding) in &saved.references {
         model.references.entry(*number).or_default().extend(by_binding.clone());

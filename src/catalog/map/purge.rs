@@ -51,7 +51,7 @@ impl Purge {
     }
 
     /// Whether a purge is in its grace period.
-    pub fn is_pending(&self) -> bool {
+    pub fn is_running(&self) -> bool {
         self.enforced < self.begun
     }
 
@@ -94,8 +94,8 @@ impl Catalog {
 
     /// Ends the grace period of a purge. Returns false if the purge has not begun, or is enforced already.
     pub(crate) fn enforce_purge(&mut self, purge: CatalogVersion) -> bool {
-        let is_pending = self.purge.enforced < purge && purge <= self.purge.begun;
-        if !is_pending {
+        let is_running = self.purge.enforced < purge && purge <= self.purge.begun;
+        if !is_running {
             return false;
         }
         Arc::make_mut(&mut self.purge).enforced = purge;

@@ -40,12 +40,12 @@ pub struct Model {
     pub(crate) references: BTreeMap<u32, BTreeMap<String, Blob>>,
     /// The provenance of each version. Data directories and backups from before this field have none.
     #[serde(default)]
-    pub(crate) origins: BTreeMap<u32, VersionOrigin>,
+    pub(crate) provenance: BTreeMap<u32, VersionProvenance>,
 }
 
 /// The time and the user of the deploy that has added a version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct VersionOrigin {
+pub(crate) struct VersionProvenance {
     pub(crate) at: Timestamp,
     /// None in a cluster without users.
     pub(crate) by: Option<String>,

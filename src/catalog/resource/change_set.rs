@@ -10,7 +10,9 @@
 
 use std::collections::BTreeMap;
 
-use embergrid_api::resource::{Applied, Json, Outcome, Source, Spec, Target, declarations, map::MapSpec};
+use embergrid_api::resource::{
+    Applied, Json, Outcome, ResourceFile, Spec, Target, declarations, map::MapSpec,
+};
 use embergrid_types::{
     CatalogVersion, Digest, Document, Error, MAX_DOCUMENT_BYTES, Result, Timestamp, check_name,
     cold_sort_by_key,
@@ -106,7 +108,7 @@ impl ChangeSet {
     ///
     /// `Invalid`, with file and line, for an error in a document, a resource that is declared twice, a cycle,
     /// no resource, or too much input.
-    pub fn parse(sources: &[Source], target: Option<&Target>) -> Result<Self> {
+    pub fn parse(sources: &[ResourceFile], target: Option<&Target>) -> Result<Self> {
         let bytes = sources.iter().map(|source| source.text.len()).sum();
         check_bound("bytes", bytes, MAX_DOCUMENT_BYTES)?;
         check_bound("documents", sources.len(), MAX_APPLIED_RESOURCES)?;

@@ -1,6 +1,6 @@
 use std::collections::BTreeMap;
 
-use embergrid_api::resource::{Source, source::Start, toml_file};
+use embergrid_api::resource::{ResourceFile, source::Start, toml_file};
 use embergrid_types::{
     Class, Digest, Epoch, Error, Generation, NodeId, Offset, PartitionId, Position, Result, Seq, Timestamp,
 };
@@ -67,7 +67,7 @@ pub(super) fn founded(partitions: u16) -> Catalog {
 }
 
 pub(super) fn parse(text: &str) -> Result<ChangeSet> {
-    ChangeSet::parse(&[Source { place: "a.toml".into(), text: text.to_owned() }], None)
+    ChangeSet::parse(&[ResourceFile { place: "a.toml".into(), text: text.to_owned() }], None)
 }
 
 pub(super) fn apply(catalog: &mut Catalog, text: &str) -> Result<Response> {

@@ -13,7 +13,7 @@ use embergrid_api::resource::{
     Spec, SpecError,
     map::{MapSpec, MapStatus},
 };
-use embergrid_base::row::{ORIGIN_PREFIX, schema_file::MapFile};
+use embergrid_base::row::{PROVENANCE_PREFIX, schema_file::MapFile};
 use embergrid_types::{Result, Timestamp};
 
 use super::{
@@ -75,7 +75,8 @@ impl Kind for MapSpec {
 
     fn status(catalog: &Catalog, map: &Map, _: Timestamp) -> MapStatus {
         let columns = map.schema().into_iter().flat_map(|schema| schema.columns());
-        let rolling = columns.filter(|column| column.is_derived && !column.name.starts_with(ORIGIN_PREFIX));
+        let rolling =
+            columns.filter(|column| column.is_derived && !column.name.starts_with(PROVENANCE_PREFIX));
         MapStatus {
             rolling_columns: rolling.map(|column| (column.name.clone(), column.kind)).collect(),
             bindings: catalog.bindings_of(map.id).map(|binding| binding.name.clone()).collect(),

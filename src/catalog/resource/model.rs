@@ -127,7 +127,7 @@ fn version_status(model: &Model, version: &ModelVersion) -> VersionStatus {
         classes: output.classes(),
     };
 
-    let origin = model.origins.get(&version.version);
+    let provenance = model.provenance.get(&version.version);
     VersionStatus {
         version: version.version,
         digest: version.digest.to_string(),
@@ -141,7 +141,7 @@ fn version_status(model: &Model, version: &ModelVersion) -> VersionStatus {
         outputs: version.outputs.iter().map(output).collect(),
         changes: model.changes(version),
         training: version.training.clone(),
-        deployed_at: origin.map(|origin| origin.at.to_string()),
-        deployed_by: origin.and_then(|origin| origin.by.clone()),
+        deployed_at: provenance.map(|provenance| provenance.at.to_string()),
+        deployed_by: provenance.and_then(|provenance| provenance.by.clone()),
     }
 }

@@ -361,7 +361,7 @@ fn check_expressions(spec: &SourceSpec) -> std::result::Result<(), SpecError> {
 
 /// The expression that fills a column or the key in a checked spec. By default it is the record's field of
 /// the same name.
-fn origin(spec: &SourceSpec, column: &str) -> Option<RecordExpr> {
+fn expression_of(spec: &SourceSpec, column: &str) -> Option<RecordExpr> {
     RecordExpr::parse(spec.columns.get(column).unwrap_or(&format!("\"{column}\""))).ok()
 }
 
@@ -377,7 +377,7 @@ fn reads_same_fields(old: &SourceSpec, new: &SourceSpec) -> bool {
 /// there. That is correct only while each offset means the same record, and each record goes to the same
 /// partition (protocol rule 70).
 fn check_change(name: &str, old: &SourceSpec, new: &SourceSpec, map: &Map) -> Result<()> {
-    let keeps_field = |column: &str| origin(old, column) == origin(new, column);
+    let keeps_field = |column: &str| expression_of(old, column) == expression_of(new, column);
     let affinity = map.schema().and_then(|schema| schema.columns().iter().find(|column| column.is_affinity));
     let is_parquet = |spec: &SourceSpec| spec.encoding == Some(Encoding::Parquet);
     // The first record is part of a log file's identity.

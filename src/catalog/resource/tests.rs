@@ -1,4 +1,4 @@
-use embergrid_api::resource::{Json, Outcome, Resource, Source, Target, toml_file};
+use embergrid_api::resource::{Json, Outcome, Resource, ResourceFile, Target, toml_file};
 use embergrid_types::{BindingId, Class, Digest, JobId, NodeId, Result, Timestamp};
 
 use super::{
@@ -71,8 +71,10 @@ fn defined() -> Catalog {
 }
 
 fn parse(texts: &[&str], target: Option<&Target>) -> Result<ChangeSet> {
-    let source =
-        |(place, text): (&str, &&str)| Source { place: format!("{place}.toml"), text: (*text).to_owned() };
+    let source = |(place, text): (&str, &&str)| ResourceFile {
+        place: format!("{place}.toml"),
+        text: (*text).to_owned(),
+    };
     ChangeSet::parse(&["a", "b"].into_iter().zip(texts).map(source).collect::<Vec<_>>(), target)
 }
 

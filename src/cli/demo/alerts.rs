@@ -18,8 +18,8 @@ use embergrid_types::{Key, KeyRef, Result};
 use super::{
     bundle::{DECISION, RULE, SCORE, WHY},
     check,
+    id_set::IdSet,
     live::Live,
-    marks::Marks,
     stream::MAX_PAYMENTS,
     wording,
 };
@@ -34,7 +34,7 @@ const MAX_SHOWN: usize = 8;
 #[derive(Debug)]
 pub(super) struct Alerts {
     /// The ids of the payments for which an alert has arrived.
-    pub(super) seen: Marks,
+    pub(super) seen: IdSet,
     /// The number of duplicate alerts.
     pub(super) repeated: AtomicU64,
 }
@@ -48,7 +48,7 @@ impl Alerts {
             ..Subscribe::default()
         };
         let events = map.subscribe(what).await?;
-        let alerts = Arc::new(Alerts { seen: Marks::below(MAX_PAYMENTS + 1), repeated: AtomicU64::new(0) });
+        let alerts = Arc::new(Alerts { seen: IdSet::below(MAX_PAYMENTS + 1), repeated: AtomicU64::new(0) });
         tokio::spawn(Arc::clone(&alerts).take(events, live));
         Ok(alerts)
     }
@@ -83,7 +83,7 @@ impl Alerts {
         let Some(id) = event.key.as_ref().map(id) else { return };
         // A subscriber that falls too far behind (an overrun) gets a snapshot, which repeats alerts. Those do
         // not count as duplicates.
-        if !self.seen.mark(id) && event.kind == EventKind::Added {
+        if !self.seen.insert(id) && event.kind == EventKind::Added {
             self.repeated.fetch_add(1, Relaxed);
         }
     }

@@ -17,7 +17,7 @@ use serde::Serialize;
 use super::{
     alerts::Alerts,
     bundle,
-    marks::Marks,
+    id_set::IdSet,
     stream::{MAX_PAYMENTS, Stream},
 };
 use crate::{
@@ -85,9 +85,9 @@ impl Proof {
         &mut self,
         sent: &[Payment],
         rows: &[Option<Row>],
-        acknowledged: &Marks,
+        acknowledged: &IdSet,
         scorer: &Scorer,
-        alerts: &Marks,
+        alerts: &IdSet,
     ) -> Result<()> {
         // A payment that was sent but never acknowledged may be stored or not.
         let mut stored = Vec::new();
@@ -119,7 +119,7 @@ impl Proof {
                 if !is_explained(*row) {
                     self.unexplained += 1;
                 }
-                alerts.mark(payment.id);
+                alerts.insert(payment.id);
             }
         }
         Ok(())
@@ -153,7 +153,7 @@ impl Proof {
 /// simulation of `stream`, at its start.
 pub(super) async fn prove(map: &Map, payments: Simulator, stream: &Stream, alerts: &Alerts) -> Result<Proof> {
     let mut proof = Proof::default();
-    let expected = Marks::below(MAX_PAYMENTS + 1);
+    let expected = IdSet::below(MAX_PAYMENTS + 1);
     let scorer = Scorer::load()?;
 
     let mut cards = by_card(payments, &stream.sent);
@@ -183,7 +183,7 @@ pub(super) async fn prove(map: &Map, payments: Simulator, stream: &Stream, alert
 }
 
 /// Regenerates the sent payments, grouped by card.
-fn by_card(payments: Simulator, sent: &Marks) -> BTreeMap<String, Vec<Payment>> {
+fn by_card(payments: Simulator, sent: &IdSet) -> BTreeMap<String, Vec<Payment>> {
     let mut cards: BTreeMap<_, Vec<_>> = BTreeMap::new();
     let payments = payments.filter(|payment| sent.has(payment.id));
     for payment in payments.take(sent.count() as usize) {
@@ -303,16 +303,16 @@ mod tests {
         let card = Simulator::new(SEED).next().unwrap().card;
         let payments: Vec<_> = Simulator::new(SEED).filter(|payment| payment.card == card).take(3).collect();
         for payment in &payments {
-            stream.sent.mark(payment.id);
+            stream.sent.insert(payment.id);
         }
         for payment in &payments[..2] {
             let row = payment.pack(description.require_schema().unwrap()).unwrap();
             map.put_raw(payment.key().unwrap(), row.into()).await.unwrap();
         }
-        stream.acknowledged.mark(payments[1].id);
+        stream.acknowledged.insert(payments[1].id);
         prove(&map, Simulator::new(SEED), &stream, &alerts).await.unwrap().verdict().unwrap();
 
-        stream.acknowledged.mark(payments[2].id);
+        stream.acknowledged.insert(payments[2].id);
         assert_eq!(prove(&map, Simulator::new(SEED), &stream, &alerts).await.unwrap().lost, 1);
     }
 }

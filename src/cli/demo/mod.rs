@@ -7,9 +7,9 @@ mod check;
 mod contention;
 #[cfg(test)]
 mod drift_tests;
+mod id_set;
 mod labels;
 mod live;
-mod marks;
 mod next;
 mod nodes;
 mod phase;

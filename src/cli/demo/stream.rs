@@ -22,7 +22,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::{
-    marks::Marks,
+    id_set::IdSet,
     phase::{Answer, Outage, Phase},
 };
 use crate::{clock::now, payments};
@@ -59,9 +59,9 @@ pub(super) struct Stream {
     map: Map,
     simulator: Arc<Mutex<Simulation>>,
     /// The payments that were sent. One that was not acknowledged may still be stored.
-    pub(super) sent: Marks,
+    pub(super) sent: IdSet,
     /// The payments that were acknowledged.
-    pub(super) acknowledged: Marks,
+    pub(super) acknowledged: IdSet,
     /// Set when a node is killed.
     pub(super) outage: OnceLock<Outage>,
 }
@@ -79,8 +79,8 @@ impl Stream {
         Stream {
             map,
             simulator: Arc::new(Mutex::new(payments)),
-            sent: Marks::below(MAX_PAYMENTS + 1),
-            acknowledged: Marks::below(MAX_PAYMENTS + 1),
+            sent: IdSet::below(MAX_PAYMENTS + 1),
+            acknowledged: IdSet::below(MAX_PAYMENTS + 1),
             outage: OnceLock::new(),
         }
     }
@@ -134,12 +134,12 @@ impl Stream {
     }
 
     async fn put(&self, payment: Payment) -> Answer {
-        self.sent.mark(payment.id);
+        self.sent.insert(payment.id);
         let live = LoadOptions { mode: LoadMode::Live, ..Default::default() };
         let loaded = self.map.load_raw([(&payment.key, payment.row)], live).await;
         let put = loaded.and_then(|mut loaded| loaded.results.remove(0)?.applied());
         if put.is_ok() {
-            self.acknowledged.mark(payment.id);
+            self.acknowledged.insert(payment.id);
         }
         Answer { key: payment.key, due: payment.due, answered: now(), put }
     }

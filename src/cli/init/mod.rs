@@ -96,14 +96,14 @@ pub(super) struct Init {
 }
 
 /// The model as it was given.
-struct Source {
+struct GivenModel {
     bytes: Vec<u8>,
     format: Format,
     training: Training,
     pretrained: Option<Pretrained>,
 }
 
-impl Source {
+impl GivenModel {
     /// Loads it as a node would.
     fn load(&self) -> embergrid_types::Result<Model> {
         let rewritten = match &self.pretrained {
@@ -119,7 +119,7 @@ impl Init {
         check_name("map", self.map())?;
         let source = self.read_model()?;
         let mut model = source.load().map_err(|error| error.within(self.model.display()))?;
-        let Source { bytes, format, training, pretrained } = source;
+        let GivenModel { bytes, format, training, pretrained } = source;
 
         let (name, existing) = self.existing(env)?;
         let mut table = self.table(&existing)?;
@@ -192,14 +192,14 @@ impl Init {
     }
 
     /// Reads the model file. The signature of an MLflow directory becomes the default of `--features`.
-    fn read_model(&mut self) -> embergrid_types::Result<Source> {
+    fn read_model(&mut self) -> embergrid_types::Result<GivenModel> {
         if let Some(MlflowModel { bytes, manifest }) = MlflowModel::read(&self.model)? {
             if self.features.is_empty() {
                 self.features = manifest.features().cloned().collect();
             }
             let format = format_of(manifest.kind);
             let training = manifest.training;
-            return Ok(Source { bytes, format, training, pretrained: None });
+            return Ok(GivenModel { bytes, format, training, pretrained: None });
         }
 
         let is_dir = self.model.is_dir();
@@ -212,7 +212,7 @@ impl Init {
             Format::Onnx => Pretrained::of_file(&file, &bytes, overrides)?,
             _ => None,
         };
-        Ok(Source { format, bytes, training: Training::default(), pretrained })
+        Ok(GivenModel { format, bytes, training: Training::default(), pretrained })
     }
 
     /// Resolves the model's name, and looks up its earlier versions and its map.

@@ -16,9 +16,9 @@ const HISTORY_FILE: &str = ".embergrid_history";
 
 /// The lines of a statement that has not ended yet.
 #[derive(Default)]
-struct Pending(String);
+struct PartialStatement(String);
 
-impl Pending {
+impl PartialStatement {
     /// Adds a line, and returns the statement if the line ends it. Blank lines and comments between
     /// statements are skipped.
     fn push(&mut self, line: &str) -> Option<String> {
@@ -33,13 +33,13 @@ impl Pending {
 
 /// Runs the statements of stdin, until one fails. The last needs no `;`.
 pub(super) async fn run_script(runner: &Runner) -> Result {
-    let mut pending = Pending::default();
+    let mut partial = PartialStatement::default();
     for line in io::stdin().lines() {
-        if let Some(statement) = pending.push(&line.map_err(unreadable)?) {
+        if let Some(statement) = partial.push(&line.map_err(unreadable)?) {
             runner.execute(&statement).await?;
         }
     }
-    if pending.0.is_empty() { Ok(()) } else { runner.execute(&pending.0).await }
+    if partial.0.is_empty() { Ok(()) } else { runner.execute(&partial.0).await }
 }
 
 /// Runs the prompt until Ctrl-D. It blocks this thread, while the client's tasks run on others.
@@ -86,13 +86,13 @@ pub(super) async fn interact(runner: &Runner) -> Result {
 /// Reads lines until a statement is complete. Returns `None` if the user leaves. Ctrl-C discards the lines so
 /// far.
 fn read_statement(editor: &mut DefaultEditor) -> Result<Option<String>> {
-    let mut pending = Pending::default();
+    let mut partial = PartialStatement::default();
     loop {
-        match editor.readline(if pending.0.is_empty() { "sql> " } else { "  .. " }) {
-            Ok(line) if pending.0.is_empty() && is_exit(&line) => return Ok(None),
-            Ok(line) if let Some(statement) = pending.push(&line) => return Ok(Some(statement)),
+        match editor.readline(if partial.0.is_empty() { "sql> " } else { "  .. " }) {
+            Ok(line) if partial.0.is_empty() && is_exit(&line) => return Ok(None),
+            Ok(line) if let Some(statement) = partial.push(&line) => return Ok(Some(statement)),
             Ok(_) => {}
-            Err(ReadlineError::Interrupted) => pending = Pending::default(),
+            Err(ReadlineError::Interrupted) => partial = PartialStatement::default(),
             Err(ReadlineError::Eof) => return Ok(None),
             Err(error) => return Err(unreadable(error).into()),
         }
@@ -114,8 +114,8 @@ mod tests {
 
     #[test]
     fn a_semicolon_in_a_comment_or_in_quotes_ends_nothing() {
-        let mut pending = Pending::default();
+        let mut partial = PartialStatement::default();
         let lines = ["SELECT n FROM m -- WHERE a = 1;", "WHERE s = 'a;", "b'; -- note"];
-        assert_eq!(lines.map(|line| pending.push(line)), [None, None, Some(lines.join("\n") + "\n")]);
+        assert_eq!(lines.map(|line| partial.push(line)), [None, None, Some(lines.join("\n") + "\n")]);
     }
 }

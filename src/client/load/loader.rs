@@ -19,7 +19,7 @@ use embergrid_base::{
     },
     row::{Found, Patch, RowRef, with_affinity},
 };
-use embergrid_types::{Class, Error, Key, Result, Turn};
+use embergrid_types::{BatchRank, Class, Error, Key, Result};
 use tokio::sync::oneshot;
 
 use super::{
@@ -291,7 +291,7 @@ impl Loader {
         self.load.queue(part.iter().map(|entry| (&entry.key, entry.verb.row())));
 
         let mut clock = None;
-        while let Some((mut batch, turns)) = self.next_batch(part).await {
+        while let Some((mut batch, ranks)) = self.next_batch(part).await {
             if clock.is_none() {
                 clock = self.read_clock(&batch, part).await;
             }
@@ -301,16 +301,16 @@ impl Loader {
 
             for (at, attempt) in batch.iter().enumerate() {
                 if let Verb::Put(put) = &mut part[attempt.row].verb {
-                    let turns = turns.get(at).map_or(&[][..], Vec::as_slice);
-                    *put = mem::take(put).with_precedence(attempt.precedence).with_turns(turns);
+                    let ranks = ranks.get(at).map_or(&[][..], Vec::as_slice);
+                    *put = mem::take(put).with_precedence(attempt.precedence).with_ranks(ranks);
                 }
             }
 
-            let permit = self.map.client().ordered_rows().admit(&turns).await;
+            let permit = self.map.client().ordered_rows().admit(&ranks).await;
             let mut puts = self.attempt(&batch, part).await;
             drop(permit);
 
-            self.load.check_order(&turns, &puts);
+            self.load.check_order(&ranks, &puts);
             self.has_outage =
                 puts.iter().any(|put| put.as_ref().is_err_and(|error| error.class == Class::Unavailable));
 
@@ -351,15 +351,15 @@ impl Loader {
 
     /// Whether the next batch is ordered. In an outage it is not, because each of these short batches would
     /// wait for the timeout.
-    fn takes_turns(&self) -> bool {
+    fn takes_ranks(&self) -> bool {
         self.load.plan().has_live_events()
             && !self.has_outage
             && !self.map.description().window_columns.is_empty()
     }
 
     /// The next rows to send together, with their ranks if they are ordered.
-    async fn next_batch(&mut self, part: &[Entry]) -> Option<(Vec<Attempt>, Vec<Vec<Turn>>)> {
-        let is_ordered = self.takes_turns();
+    async fn next_batch(&mut self, part: &[Entry]) -> Option<(Vec<Attempt>, Vec<Vec<BatchRank>>)> {
+        let is_ordered = self.takes_ranks();
         let most = if is_ordered { self.map.client().ordered_rows().per_batch } else { BATCH_ROWS };
         let batch = self.load.next_batch(most)?;
 
@@ -369,8 +369,8 @@ impl Loader {
         let rows = Vec::from_iter(
             batch.iter().map(|attempt| (self.load.key(attempt), part[attempt.row].verb.row())),
         );
-        let turns = self.map.turns(&rows).await;
-        Some((batch, turns))
+        let ranks = self.map.ranks(&rows).await;
+        Some((batch, ranks))
     }
 
     /// Sends one batch, and returns the results in its order.

@@ -7,8 +7,8 @@
 mod clock;
 mod loader;
 mod queue;
+mod ranks;
 mod repacker;
-mod turns;
 
 use std::{cell::LazyCell, collections::BTreeSet, time::SystemTime};
 
@@ -19,8 +19,8 @@ use embergrid_base::{
 };
 use embergrid_types::{Class, Error, Key, Result, RowVersion, Timestamp};
 pub use loader::{LoadAnswer, LoadValue, Loaded, Loader};
+pub(crate) use ranks::OrderedRows;
 use serde::Serialize;
-pub(crate) use turns::OrderedRows;
 
 use super::{Description, IntoKey, Map, Put, wire::v1::PutMode};
 

@@ -13,7 +13,7 @@ use std::{
     mem,
 };
 
-use embergrid_base::row::{Found, KeyLookup};
+use embergrid_base::row::{Found, KeySearch};
 use embergrid_types::Key;
 
 use crate::wire::v1::op::Verb;
@@ -40,7 +40,7 @@ pub(super) enum Step {
     /// Send these rows, and offer each that has no error to [`Queue::settle`].
     Send(Vec<Entry>),
     /// Offer the map's keys to this lookup, and store it in [`Queue::lookup`].
-    Scan(KeyLookup),
+    Scan(KeySearch),
     /// Send the updates whose rows were found. Their answers are final.
     Release(Vec<(Entry, Found)>),
 }
@@ -50,7 +50,7 @@ pub(super) struct Queue {
     pub(super) pushed: VecDeque<Entry>,
     pub(super) is_closed: bool,
     /// The result of the scan, until all held updates are released.
-    pub(super) lookup: Option<KeyLookup>,
+    pub(super) lookup: Option<KeySearch>,
     held: VecDeque<Entry>,
     held_bytes: usize,
     /// The keys that are held because they were absent. Their rows may be created meanwhile, so their later
@@ -108,7 +108,7 @@ impl Queue {
     fn release(&mut self) -> Option<Step> {
         let Some(lookup) = &self.lookup else {
             // Holding begins at a key without an affinity, so there is one to look up.
-            return KeyLookup::new(self.held.iter().map(|update| &update.key)).map(Step::Scan);
+            return KeySearch::new(self.held.iter().map(|update| &update.key)).map(Step::Scan);
         };
 
         let part = Vec::from_iter(take_part(&mut self.held).map(|update| {

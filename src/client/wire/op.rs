@@ -8,7 +8,7 @@
 use std::num::{NonZeroI64, NonZeroU64};
 
 use embergrid_base::row::{Patch, enrichment::MAX_SECTIONS};
-use embergrid_types::{Error, Precedence, Turn, WindowKey};
+use embergrid_types::{BatchRank, Error, Precedence, WindowKey};
 use prost::{
     DecodeError, Message,
     encoding::{self, DecodeContext, WireType},
@@ -190,39 +190,39 @@ impl v1::PutOp {
     ///
     /// # Errors
     /// `invalid` if there are too many, or one is malformed.
-    pub fn checked_turns(&self) -> Result<Vec<Turn>, Error> {
+    pub fn checked_ranks(&self) -> Result<Vec<BatchRank>, Error> {
         /// Each section that a map can have is read under one entity, and counts under another.
-        const MAX_TURNS: usize = 2 * MAX_SECTIONS;
-        let turn = |turn: &v1::Turn| {
-            Some(Turn {
-                window: turn.window?.checked()?,
-                batch: turn.batch,
-                rank: turn.rank.try_into().ok()?,
+        const MAX_RANKS: usize = 2 * MAX_SECTIONS;
+        let batch_rank = |batch_rank: &v1::BatchRank| {
+            Some(BatchRank {
+                window: batch_rank.window?.checked()?,
+                batch: batch_rank.batch,
+                rank: batch_rank.rank.try_into().ok()?,
             })
         };
 
-        let turns: Option<Vec<Turn>> =
-            if self.turns.len() <= MAX_TURNS { self.turns.iter().map(turn).collect() } else { None };
-        let mut turns = turns.ok_or_else(|| {
+        let ranks: Option<Vec<BatchRank>> =
+            if self.ranks.len() <= MAX_RANKS { self.ranks.iter().map(batch_rank).collect() } else { None };
+        let mut ranks = ranks.ok_or_else(|| {
             Error::invalid("the `turns` of a put are malformed").hint(format!(
-                "send at most {MAX_TURNS}, each with a `window`, and with `section` and `rank` below 256"
+                "send at most {MAX_RANKS}, each with a `window`, and with `section` and `rank` below 256"
             ))
         })?;
 
-        turns.sort_unstable();
-        turns.dedup_by_key(|turn| turn.window);
-        Ok(turns)
+        ranks.sort_unstable();
+        ranks.dedup_by_key(|batch_rank| batch_rank.window);
+        Ok(ranks)
     }
 
     /// The same put with these ranks.
     #[must_use]
-    pub fn with_turns(self, turns: &[Turn]) -> Self {
-        let turn = |turn: &Turn| v1::Turn {
-            window: Some(turn.window.into()),
-            batch: turn.batch,
-            rank: turn.rank.into(),
+    pub fn with_ranks(self, ranks: &[BatchRank]) -> Self {
+        let batch_rank = |batch_rank: &BatchRank| v1::BatchRank {
+            window: Some(batch_rank.window.into()),
+            batch: batch_rank.batch,
+            rank: batch_rank.rank.into(),
         };
-        v1::PutOp { turns: turns.iter().map(turn).collect(), ..self }
+        v1::PutOp { ranks: ranks.iter().map(batch_rank).collect(), ..self }
     }
 }
 
@@ -311,10 +311,11 @@ mod tests {
     use crate::wire::Packed;
 
     #[test]
-    fn a_put_keeps_its_lowest_turn_for_each_window_state() {
-        let turn = |entity, rank| Turn { window: WindowKey { section: 0, entity }, batch: 7, rank };
-        let put = v1::PutOp::default().with_turns(&[turn(1, 3), turn(2, 0), turn(1, 2)]);
-        assert_eq!(put.checked_turns().unwrap(), [turn(1, 2), turn(2, 0)]);
+    fn a_put_keeps_its_lowest_rank_for_each_window_state() {
+        let batch_rank =
+            |entity, rank| BatchRank { window: WindowKey { section: 0, entity }, batch: 7, rank };
+        let put = v1::PutOp::default().with_ranks(&[batch_rank(1, 3), batch_rank(2, 0), batch_rank(1, 2)]);
+        assert_eq!(put.checked_ranks().unwrap(), [batch_rank(1, 2), batch_rank(2, 0)]);
     }
 
     #[test]
@@ -340,7 +341,7 @@ mod tests {
                     token: expected_version,
                     batch_time_us: ttl_ms.cast_signed(),
                     redact: want_old,
-                    turns: vec![v1::Turn::default(); want_old.into()]
+                    ranks: vec![v1::BatchRank::default(); want_old.into()]
                 }))
             ),
             (prop::option::of(any::<u64>()), any::<bool>()).prop_map(|(expected_version, want_old)| Some(

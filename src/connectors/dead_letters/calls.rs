@@ -11,7 +11,7 @@ use bytes::Bytes;
 use embergrid_base::row::Patch;
 use embergrid_core::{
     ingest::{DeadLetter, Envelope, Place},
-    partition::{Op, Origin, PutMode, Request},
+    partition::{Op, PutMode, ReplyTo, Request},
     store::{Cursor, Record},
 };
 use embergrid_net::{Lane, Net};
@@ -111,7 +111,7 @@ impl EditLetters {
         let mut calls = Vec::new();
         for (key, edit) in self.edits.iter().filter(|(key, _)| grid.partition_of(key) == partition) {
             calls.push(grid.call(Request {
-                origin: Origin::default(),
+                reply_to: ReplyTo::default(),
                 id: None,
                 acknowledged_below: 0,
                 fingerprint: Default::default(),
@@ -120,7 +120,7 @@ impl EditLetters {
                 op: edit.clone().into_op(),
                 deadline_us: None,
                 precedence: Precedence::default(),
-                turns: Vec::new(),
+                ranks: Vec::new(),
             }));
         }
 

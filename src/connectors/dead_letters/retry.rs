@@ -49,7 +49,7 @@ const PAGE_BYTES: usize = 4 << 20;
 pub(crate) struct Retries {
     /// The unfinished retry that awaits its next call. A call holds the lock while it runs, so that two calls
     /// do not conflict over the same letters.
-    turn: tokio::sync::Mutex<Option<Agenda>>,
+    running: tokio::sync::Mutex<Option<Agenda>>,
     pub(crate) own_writes: source::retry::OwnWrites,
     pub(crate) mailbox: sink::retry::Mailbox,
 }
@@ -57,7 +57,7 @@ pub(crate) struct Retries {
 impl Retries {
     /// Whether a call of a retry is running now.
     pub(super) fn is_under_way(&self) -> bool {
-        self.turn.try_lock().is_err()
+        self.running.try_lock().is_err()
     }
 }
 
@@ -127,23 +127,23 @@ pub(crate) async fn run(
     let id = grid.catalog().connector(&name)?.id;
     let status = shared.tasks.lock().entry(id).or_default().clone();
 
-    let mut turn = status.retries.turn.lock().await;
+    let mut running = status.retries.running.lock().await;
     let agenda = match after {
         None => Agenda::new(&grid),
-        Some(token) => turn.take_if(|agenda| agenda.token == token).ok_or_else(interrupted)?,
+        Some(token) => running.take_if(|agenda| agenda.token == token).ok_or_else(interrupted)?,
     };
 
     let catalog = grid.catalog();
     let letters = DeadLetters::new(&grid, catalog.connector(&name)?, &status);
     let Some(source) = catalog.sources().get(&name) else {
         letters.start_sink(adopter).await?;
-        return letters.retry(&Route::Sink { force }, agenda, &mut turn).await;
+        return letters.retry(&Route::Sink { force }, agenda, &mut running).await;
     };
 
     let map = grid.view().maps.get(&source.connector.map).cloned().ok_or_else(no_map)?;
     let source = Definition::of_source(source, map, &catalog, &shared.options)?;
     let route = Route::Source(SourceRetry::new(&grid, &source, &letters, &status, force).await?);
-    let retried = letters.retry(&route, agenda, &mut turn).await?;
+    let retried = letters.retry(&route, agenda, &mut running).await?;
     if retried.next.is_none() {
         status.retries.own_writes.clear();
         letters.start_source(adopter).await?;

@@ -22,7 +22,7 @@ impl SourceDefinition {
         let mut catalog = Catalog::default();
         let node = Node { id: NodeId(1), name: "n1".into(), address: "a:1".into(), ..Node::default() };
         catalog.apply(&Command::Found(Founding::alone(5, 1, node))).expect("a new cluster");
-        let document = resource::Source { place: "map.toml".into(), text: format!("[map.m]\n{map}") };
+        let document = resource::ResourceFile { place: "map.toml".into(), text: format!("[map.m]\n{map}") };
         let changes = ChangeSet::parse(&[document], None).expect("a map in TOML");
         let catalog = admit(&catalog, &Command::Apply(changes)).expect("a valid map");
         let map = catalog.map("m").expect("the applied map");

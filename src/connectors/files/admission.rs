@@ -12,7 +12,7 @@ use embergrid_types::{Offset, Result};
 use super::{
     input::Input,
     listing::File,
-    plan::{Origin, Waiting},
+    plan::{Kinship, Waiting},
     reader::SAMPLE_BYTES,
 };
 use crate::source::MergeWriter;
@@ -53,11 +53,11 @@ impl FirstEvents {
     ) -> Result<()> {
         // The cache is rebuilt, which drops the files that no longer wait.
         let mut cached = std::mem::take(&mut self.0);
-        for Waiting { file, origin } in &*waiting {
+        for Waiting { file, kinship } in &*waiting {
             let first = match cached.remove(&(file.id, file.version)) {
                 Some(first) => first,
                 // `None` sorts before every event.
-                None if matches!(origin, Origin::Known(_)) => None,
+                None if matches!(kinship, Kinship::Known(_)) => None,
                 None => match first_event(input, file, merge).await {
                     Ok(first) => first,
                     Err(error) => {

@@ -23,10 +23,10 @@ use embergrid_core::ingest::Tail;
 use embergrid_types::{Offset, Result, SplitId};
 
 use super::{
+    file_checkpoint::Extent,
     input::Input,
     is_outdated,
     listing::{File, Listing},
-    mark::Extent,
     reader::{CHUNK_BYTES, Reader, SAMPLE_BYTES},
     registry::{Entry, Registry},
 };
@@ -68,7 +68,7 @@ struct Cursor {
 
 /// The parameters of one read.
 #[derive(Clone, Copy)]
-struct Turn {
+struct ReadParameters {
     chunk_bytes: usize,
     /// Whether the reader is [released](Reader::release) afterwards.
     releases: bool,
@@ -152,9 +152,9 @@ impl Feed {
 
             if let Some(split) = &mut entry.split {
                 let is_held = self.merge.as_ref().is_some_and(|merge| merge.holds(*id));
-                split.is_committed = !is_held && cursor.writer.first_pending().is_none();
+                split.is_committed = !is_held && cursor.writer.first_unwritten().is_none();
                 split.is_released =
-                    cursor.writer.released().is_some_and(|released| released >= entry.mark.end);
+                    cursor.writer.released().is_some_and(|released| released >= entry.file_checkpoint.end);
             }
         }
     }
@@ -170,7 +170,10 @@ impl Feed {
 
         let is_done = |(id, cursor): (&SplitId, &Cursor)| {
             !merge.holds(*id)
-                && registry.entries.get(&cursor.key).is_some_and(|entry| entry.mark.extent != Extent::Unread)
+                && registry
+                    .entries
+                    .get(&cursor.key)
+                    .is_some_and(|entry| entry.file_checkpoint.extent != Extent::Unread)
         };
         let can_wait = !merge.is_at_horizon() || self.cursors.iter().any(is_done);
         if !can_wait {
@@ -192,7 +195,7 @@ impl Feed {
             let read_bytes = match &cursor.reader {
                 Some(reader) => reader.bytes_read(file),
                 // Only in a plain log is an offset also a position in the stored bytes.
-                None if file.is_plain() => entry.mark.end.major,
+                None if file.is_plain() => entry.file_checkpoint.end.major,
                 None => 0,
             };
             Some(file.size.saturating_sub(read_bytes))
@@ -202,11 +205,11 @@ impl Feed {
 
     /// Reads until the round ends, or nothing is left. Returns whether there were records.
     pub(super) async fn read(&mut self, round: &mut Round<'_>) -> Result<bool> {
-        if self.merge.is_some() { self.read_merged(round).await } else { self.read_in_turn(round).await }
+        if self.merge.is_some() { self.read_merged(round).await } else { self.read_next(round).await }
     }
 
     /// Reads each split up to its goal, one after another. A pass over the splits may span several rounds.
-    async fn read_in_turn(&mut self, round: &mut Round<'_>) -> Result<bool> {
+    async fn read_next(&mut self, round: &mut Round<'_>) -> Result<bool> {
         if self.pass.is_empty() {
             self.pass.extend(self.cursors.keys());
         }
@@ -217,7 +220,7 @@ impl Feed {
         {
             let step = match self.cursors.get_mut(&id) {
                 Some(cursor) => {
-                    cursor.step(round, Turn { chunk_bytes: CHUNK_BYTES, releases: false }).await?
+                    cursor.step(round, ReadParameters { chunk_bytes: CHUNK_BYTES, releases: false }).await?
                 }
                 // The split was closed during the pass.
                 None => Step::End,
@@ -279,7 +282,7 @@ impl Feed {
             let chunk_bytes = if is_sample { SAMPLE_BYTES } else { merge.chunk_bytes() };
             let readers_after = if cursor.reader.is_some() { readers } else { readers + 1 };
             let releases = !is_sample && readers_after > FEW_FILES;
-            match cursor.step(round, Turn { chunk_bytes, releases }).await? {
+            match cursor.step(round, ReadParameters { chunk_bytes, releases }).await? {
                 Step::Records(mut items, mut end) => {
                     // A sample is cut after its second event, because the merge ranks the first event of a
                     // split once it has seen the second.
@@ -347,12 +350,12 @@ impl Cursor {
     }
 
     /// Reads once towards the goal. Any result but records ends the goal, and closes the reader.
-    async fn step(&mut self, round: &mut Round<'_>, turn: Turn) -> Result<Step> {
+    async fn step(&mut self, round: &mut Round<'_>, parameters: ReadParameters) -> Result<Step> {
         self.aim(round);
         let Some(file) = self.goal.clone() else { return Ok(Step::End) };
         let Some(entry) = round.registry.entries.get_mut(&self.key) else { return Ok(Step::End) };
 
-        let step = match self.next(&file, entry, round.input, turn).await {
+        let step = match self.next(&file, entry, round.input, parameters).await {
             Ok(Some((items, end))) => {
                 round.input.inspector.clear(&file);
                 return Ok(Step::Records(items, end));
@@ -381,20 +384,20 @@ impl Cursor {
         file: &Arc<File>,
         entry: &Entry,
         input: &Input,
-        turn: Turn,
+        parameters: ReadParameters,
     ) -> Result<Option<(Vec<Item>, Offset)>> {
         let reader = match &mut self.reader {
             Some(reader) => reader,
             empty => {
                 let name = entry.split.as_ref().map_or(&file.name, |split| &split.name);
-                let reader = empty.insert(input.open(file, name, turn.chunk_bytes).await?);
-                reader.resume(entry.mark.end, entry.position());
+                let reader = empty.insert(input.open(file, name, parameters.chunk_bytes).await?);
+                reader.resume(entry.file_checkpoint.end, entry.position());
                 reader
             }
         };
 
         let Some(items) = reader.next().await? else { return Ok(None) };
-        if turn.releases {
+        if parameters.releases {
             reader.release(&input.scratch).await?;
         }
         Ok(Some((items, reader.end())))
@@ -431,11 +434,11 @@ fn set_tails(
     round: &Round<'_>,
 ) {
     // The latest rotation so far whose records have yet to pass, with the time at which they were seen.
-    let mut pending: Option<(SplitId, Tail, u64)> = None;
+    let mut unfinished: Option<(SplitId, Tail, u64)> = None;
     for &id in log {
         let Some(cursor) = cursors.get_mut(&id) else { continue };
         let mut tail = cursor.aim(round);
-        if let Some((earlier, earlier_tail, seen_us)) = pending
+        if let Some((earlier, earlier_tail, seen_us)) = unfinished
             && tail == Tail::Behind
             && seen_us <= cursor.seen_us
         {
@@ -445,7 +448,7 @@ fn set_tails(
                 merge.set_tail(earlier, Tail::Continued);
             }
         } else if tail == Tail::Behind || merge.holds(id) {
-            pending = Some((id, tail, cursor.seen_us));
+            unfinished = Some((id, tail, cursor.seen_us));
         }
         merge.set_tail(id, tail);
     }

@@ -20,12 +20,12 @@ mod confine;
 mod content;
 mod directory;
 mod feed;
+mod file_checkpoint;
 mod framing;
 mod input;
 mod inspector;
 mod listing;
 mod logs;
-mod mark;
 #[cfg(feature = "s3")]
 mod pager;
 mod plan;

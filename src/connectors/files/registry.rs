@@ -16,8 +16,8 @@ use embergrid_catalog::{Split, SplitChange};
 use embergrid_types::{Offset, SplitId};
 
 use super::{
+    file_checkpoint::{Extent, FileCheckpoint},
     listing::{File, Place},
-    mark::{Extent, Mark},
     records::boundary,
 };
 
@@ -31,12 +31,12 @@ pub(super) struct Registry {
     /// The time of day at which the source was created or reset.
     pub(super) started_ms: Option<i64>,
     /// The finished files as the catalog has them.
-    stored: BTreeMap<u64, Mark>,
+    stored: BTreeMap<u64, FileCheckpoint>,
 }
 
 /// A known file.
 pub(super) struct Entry {
-    pub(super) mark: Mark,
+    pub(super) file_checkpoint: FileCheckpoint,
     /// The listed file that has the entry's content.
     pub(super) file: Option<Arc<File>>,
     /// The time of the first listing without such a file.
@@ -60,7 +60,7 @@ pub(super) struct OpenSplit {
     pub(super) furthest: Offset,
     /// The checkpoint of an earlier task that read the file to its end and then saw it go. It shows that no
     /// records are lost.
-    pub(super) farewell: Option<Mark>,
+    pub(super) farewell: Option<FileCheckpoint>,
     /// Whether the split's watermarks lie beyond what any file has. Its records cannot be read again anyway,
     /// so it closes without waiting for their release.
     pub(super) is_cut: bool,
@@ -72,11 +72,11 @@ pub(super) struct OpenSplit {
 }
 
 impl Entry {
-    fn new(mark: Mark) -> Self {
+    fn new(file_checkpoint: FileCheckpoint) -> Self {
         // Only logs have an inode.
-        let is_unaccounted = mark.inode != 0 && !mark.is_absent;
+        let is_unaccounted = file_checkpoint.inode != 0 && !file_checkpoint.is_absent;
         Entry {
-            mark,
+            file_checkpoint,
             file: None,
             missing_us: None,
             is_superseded: false,
@@ -88,32 +88,34 @@ impl Entry {
 
     /// The offset up to which any task has read.
     pub(super) fn position(&self) -> Offset {
-        self.split.as_ref().map_or(self.mark.end, |split| split.furthest.max(self.mark.end))
+        self.split
+            .as_ref()
+            .map_or(self.file_checkpoint.end, |split| split.furthest.max(self.file_checkpoint.end))
     }
 
     /// Whether the entry's file is missing, or only held open.
     pub(super) fn has_gone(&self) -> bool {
-        self.mark.is_absent
+        self.file_checkpoint.is_absent
             || self.missing_us.is_some()
             || self.file.as_ref().is_some_and(|file| file.place == Place::Deleted)
     }
 
     /// The entry's file, if that has unread records.
     pub(super) fn unread(&self) -> Option<&Arc<File>> {
-        if self.mark.extent == Extent::Unread { self.file.as_ref() } else { None }
+        if self.file_checkpoint.extent == Extent::Unread { self.file.as_ref() } else { None }
     }
 
     /// Notes that the records up to an offset were read.
     pub(super) fn advance(&mut self, end: Offset) {
-        if end > self.mark.end {
-            self.anchor = std::mem::replace(&mut self.mark.end, end);
+        if end > self.file_checkpoint.end {
+            self.anchor = std::mem::replace(&mut self.file_checkpoint.end, end);
         }
     }
 
     /// Notes that a version of its file was read to its end.
     pub(super) fn drain(&mut self, file: &File) {
-        if file.version == self.mark.version {
-            self.mark.extent = Extent::at_end(file, self.mark.end);
+        if file.version == self.file_checkpoint.version {
+            self.file_checkpoint.extent = Extent::at_end(file, self.file_checkpoint.end);
         }
     }
 }
@@ -131,11 +133,14 @@ impl Registry {
         let mut stored = BTreeMap::new();
         for (key, text) in finished {
             if *key != START_KEY {
-                stored.insert(*key, Mark::decode(text)?);
+                stored.insert(*key, FileCheckpoint::decode(text)?);
             }
         }
         Some(Registry {
-            entries: stored.iter().map(|(key, mark)| (*key, Entry::new(*mark))).collect(),
+            entries: stored
+                .iter()
+                .map(|(key, file_checkpoint)| (*key, Entry::new(*file_checkpoint)))
+                .collect(),
             started_ms: finished.get(&START_KEY).and_then(|text| text.parse().ok()),
             stored,
         })
@@ -148,7 +153,7 @@ impl Registry {
             key = key.wrapping_add(1);
         }
 
-        let entry = Entry::new(Mark::new(file, end, extent));
+        let entry = Entry::new(FileCheckpoint::new(file, end, extent));
         self.entries.insert(key, Entry { file: Some(file.clone()), is_unaccounted: false, ..entry });
         key
     }
@@ -160,8 +165,15 @@ impl Registry {
 
         // A task that repeats the proposal of its predecessor must give the same identity, even if the log
         // has grown.
-        let mark = Mark { version: if file.is_lake() { file.version } else { 0 }, ..entry.mark };
-        Some(Split { name: file.name.clone(), identity: format!("{key}:{}", mark.encode()), start: mark.end })
+        let file_checkpoint = FileCheckpoint {
+            version: if file.is_lake() { file.version } else { 0 },
+            ..entry.file_checkpoint
+        };
+        Some(Split {
+            name: file.name.clone(),
+            identity: format!("{key}:{}", file_checkpoint.encode()),
+            start: file_checkpoint.end,
+        })
     }
 
     /// Attaches an open split to its entry, which is created if necessary. `start` and `furthest` are its
@@ -177,17 +189,18 @@ impl Registry {
         let start = boundary(start);
         let furthest = boundary(furthest);
 
-        let (key, mark) = split.identity.split_once(':')?;
+        let (key, file_checkpoint) = split.identity.split_once(':')?;
         let key: u64 = key.parse().ok()?;
-        let mark = Mark { end: start, ..Mark::decode(mark)? };
-        let entry = self.entries.entry(key).or_insert_with(|| Entry::new(mark));
+        let file_checkpoint = FileCheckpoint { end: start, ..FileCheckpoint::decode(file_checkpoint)? };
+        let entry = self.entries.entry(key).or_insert_with(|| Entry::new(file_checkpoint));
         if entry.file.is_none() {
-            entry.mark = mark;
+            entry.file_checkpoint = file_checkpoint;
         }
 
         // A stored checkpoint that ends where this split's watermarks do was written after its last record.
         let stored = self.stored.get(&key).copied();
-        let farewell = stored.filter(|mark| mark.end.major == furthest.major && furthest > split.start);
+        let farewell = stored
+            .filter(|file_checkpoint| file_checkpoint.end.major == furthest.major && furthest > split.start);
         let name = split.name.clone();
         entry.split = Some(OpenSplit {
             id,
@@ -213,7 +226,7 @@ impl Registry {
     pub(super) fn checkpoint(&mut self) -> SplitChange {
         let mut change = SplitChange::default();
         for (key, entry) in &mut self.entries {
-            if entry.mark.extent == Extent::Unread {
+            if entry.file_checkpoint.extent == Extent::Unread {
                 continue;
             }
 
@@ -230,9 +243,9 @@ impl Registry {
                 None => true,
             };
             if is_final {
-                let previous = self.stored.insert(*key, entry.mark);
-                if previous != Some(entry.mark) {
-                    change.finish.push((*key, entry.mark.encode().into()));
+                let previous = self.stored.insert(*key, entry.file_checkpoint);
+                if previous != Some(entry.file_checkpoint) {
+                    change.finish.push((*key, entry.file_checkpoint.encode().into()));
                 }
             }
         }

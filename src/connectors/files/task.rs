@@ -22,10 +22,10 @@ use super::{
     admission::{FirstEvents, is_readable},
     blocking,
     feed::{Feed, Round},
+    file_checkpoint::Extent,
     input::Input,
     listing::{File, Listing},
-    mark::Extent,
-    plan::{Losses, Origin, Plan, Waiting, plan},
+    plan::{Kinship, Losses, Plan, Waiting, plan},
     reader::{Reader, SAMPLE_BYTES},
     registry::Registry,
     warnings::{Finding, Warnings},
@@ -166,9 +166,11 @@ impl<'a> FileTask<'a> {
     /// Makes a new listing, and sets the time until the next one.
     async fn list(&mut self) -> Fallible<()> {
         // A log with unread records must stay open even if it has been deleted.
-        let marks = self.registry.entries.values().map(|entry| entry.mark);
-        let read_versions: BTreeSet<_> =
-            marks.filter(|mark| mark.extent != Extent::Unread).map(|mark| mark.version).collect();
+        let file_checkpoints = self.registry.entries.values().map(|entry| entry.file_checkpoint);
+        let read_versions: BTreeSet<_> = file_checkpoints
+            .filter(|file_checkpoint| file_checkpoint.extent != Extent::Unread)
+            .map(|file_checkpoint| file_checkpoint.version)
+            .collect();
         let is_unread = |file: &&Arc<File>| {
             !read_versions.contains(&file.version) && !self.input.inspector.is_set_aside(file)
         };
@@ -300,18 +302,18 @@ impl<'a> FileTask<'a> {
         let mut waiting = std::mem::take(&mut self.waiting).into_iter();
         while splits.len() < free
             && self.task.mono_us() < until_us
-            && let Some(Waiting { file, origin }) = waiting.next()
+            && let Some(Waiting { file, kinship }) = waiting.next()
         {
-            let key = match origin {
-                Origin::Known(key) => key,
-                Origin::Alike | Origin::New => {
+            let key = match kinship {
+                Kinship::Known(key) => key,
+                Kinship::Alike | Kinship::New => {
                     if !is_readable(&self.input, &file).await? {
                         continue;
                     }
                     self.registry.add(&file, Offset::ZERO, Extent::Unread)
                 }
             };
-            if origin == Origin::Alike {
+            if kinship == Kinship::Alike {
                 findings.push(Finding::Alike(file.name.clone()));
             }
             if let Some(split) = self.registry.split(key) {

@@ -50,10 +50,10 @@ pub(super) async fn read(
     decoder: Decoder,
     writer: &SplitWriter,
 ) -> Result<()> {
-    let (received, pending) = mpsc::channel(usize::from(RECEIVE_MAXIMUM));
+    let (received, unacknowledged) = mpsc::channel(usize::from(RECEIVE_MAXIMUM));
     tokio::select! {
         ended = receive(task, client.receiver, decoder, writer, received) => ended,
-        ended = acknowledge(task, client.sender, client.ping_interval_us, writer, pending) => ended,
+        ended = acknowledge(task, client.sender, client.ping_interval_us, writer, unacknowledged) => ended,
     }
 }
 
@@ -89,7 +89,7 @@ async fn acknowledge(
     mut sender: Sender,
     ping_interval_us: u64,
     writer: &SplitWriter,
-    mut pending: mpsc::Receiver<Unacknowledged>,
+    mut unacknowledged: mpsc::Receiver<Unacknowledged>,
 ) -> Result<()> {
     let mut oldest = None::<Unacknowledged>;
     let mut pinged_us = task.mono_us();
@@ -99,7 +99,7 @@ async fn acknowledge(
     loop {
         let upto = oldest.as_ref().map(|oldest| oldest.upto);
         tokio::select! {
-            Some(next) = pending.recv(), if upto.is_none() => oldest = Some(next),
+            Some(next) = unacknowledged.recv(), if upto.is_none() => oldest = Some(next),
             () = writer.committed(upto.unwrap_or_default()), if upto.is_some() => {
                 let ids = oldest.take().into_iter().flat_map(|oldest| oldest.ids);
                 let packets = ids.map(|id| Packet::PubAck(PubAck::new(id, None))).collect();

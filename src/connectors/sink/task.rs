@@ -77,7 +77,7 @@ impl Task<'_> {
             self.write(batch).await?;
             resend = self.resend(resend, is_drained).await?;
 
-            self.writer.follow_purge(self.grid.pending_purge_grace_us());
+            self.writer.follow_purge(self.grid.running_purge_grace_us());
             if is_urgent || self.writer.commit_due_us() <= self.grid.mono_us() {
                 self.commit().await?;
             }

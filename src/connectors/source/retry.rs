@@ -143,11 +143,11 @@ impl<'a> SourceRetry<'a> {
         // front to back. `decoded` restores the given order.
         let mut letters: Vec<_> = letters.into_iter().enumerate().collect();
         letters.sort_by_key(|(_, letter)| letter.envelope.place);
-        for (turn, letter) in letters {
+        for (position, letter) in letters {
             match self.decode(&letter).await? {
                 Ok(records) if records.is_empty() => outcomes.push((letter.id, Outcome::Filtered)),
                 Ok(records) => {
-                    decoded.insert(turn, (letter, records));
+                    decoded.insert(position, (letter, records));
                 }
                 Err(error) => outcomes.push((letter.id, Outcome::Failed(error))),
             }

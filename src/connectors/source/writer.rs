@@ -237,13 +237,15 @@ impl SplitWriter {
     }
 
     /// The offset of the first record that was queued and is not committed, as a row or as a dead letter.
-    pub(crate) fn first_pending(&self) -> Option<Offset> {
-        self.driver.state.lock().reader.first_pending(self.id)
+    pub(crate) fn first_unwritten(&self) -> Option<Offset> {
+        self.driver.state.lock().reader.first_unwritten(self.id)
     }
 
     /// Waits until the queued records up to an offset are committed. It is cancel-safe.
     pub(crate) async fn committed(&self, upto: Offset) {
-        self.driver.until(|state| state.reader.first_pending(self.id).is_none_or(|first| first > upto)).await;
+        self.driver
+            .until(|state| state.reader.first_unwritten(self.id).is_none_or(|first| first > upto))
+            .await;
     }
 
     /// Waits until all queued records are committed. Call it when no further record is about to follow.

@@ -1,6 +1,6 @@
 //! Vector scores and chained models in the catalog, with commands admitted as the control leader does.
 
-use embergrid_api::resource::{Source, rollout::RolloutAction};
+use embergrid_api::resource::{ResourceFile, rollout::RolloutAction};
 use embergrid_base::row::{Editor, Kind, RowRef};
 use embergrid_catalog::{
     Catalog, ChangeSet, Command, ElementKind, Founding, InputSignature, ModelVersion, Node, NullPolicy,
@@ -27,7 +27,7 @@ const MIXED: &str = "the column `embedding` has vectors of embed@1, which cannot
                      new vectors)";
 
 fn apply(text: &str, force: bool) -> Command {
-    let source = Source { place: "test".into(), text: format!("format = 1\n{text}") };
+    let source = ResourceFile { place: "test".into(), text: format!("format = 1\n{text}") };
     Command::Apply(ChangeSet { force, ..ChangeSet::parse(&[source], None).unwrap() })
 }
 

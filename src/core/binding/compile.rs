@@ -16,7 +16,7 @@ use embergrid_types::{Error, KeyKind, Result, nearest};
 
 use super::{
     Compiled, Former, ModelKey, ReasonsPlan,
-    compiled::{FeaturePlan, InputPlan, Source},
+    compiled::{Computation, FeaturePlan, InputPlan},
     outputs, reads, sources,
     sources::Element,
 };
@@ -194,7 +194,7 @@ pub(super) fn plan_input(
 pub(super) fn plan_input_with(
     input: &InputSignature,
     schema: &Schema,
-    mut find_source: impl FnMut(&str, Element<'_>) -> Result<Source>,
+    mut find_source: impl FnMut(&str, Element<'_>) -> Result<Computation>,
 ) -> Result<InputPlan> {
     let context = format!("input `{}`", input.name);
     if input.null == NullPolicy::Nan && !matches!(input.kind, ElementKind::F32 | ElementKind::F64) {

@@ -127,12 +127,12 @@ pub(super) struct InputPlan {
 #[derive(Clone, Debug)]
 pub(super) struct FeaturePlan {
     pub(super) name: Arc<str>,
-    pub(super) source: Source,
+    pub(super) source: Computation,
 }
 
 /// The way a feature is computed from a row.
 #[derive(Clone, Debug)]
-pub(super) enum Source {
+pub(super) enum Computation {
     /// A column that is not a vector. It gives one element.
     Column(usize),
     /// A vector column. It gives all its `len` elements.
@@ -141,7 +141,7 @@ pub(super) enum Source {
     Expression(Arc<Expr>),
     /// The value of the column or expression `of`, translated to the model's code for that category. It gives
     /// one element.
-    Category { of: Box<Source>, codes: Arc<Codes> },
+    Category { of: Box<Computation>, codes: Arc<Codes> },
 }
 
 impl Compiled {

@@ -13,7 +13,7 @@ use embergrid_types::{Error, Key, Result, positive_class, shown_name};
 
 use super::{
     Compiled, Features, OutputPlan,
-    compiled::{FeaturePlan, Source},
+    compiled::{Computation, FeaturePlan},
 };
 
 /// The largest number of scores that an error suggests.
@@ -69,7 +69,7 @@ impl Compiled {
     }
 }
 
-impl Source {
+impl Computation {
     /// Passes the feature's value in a row through `convert`, as it is before categories are encoded and
     /// nulls replaced. Returns `None` if the feature's expression fails.
     pub(super) fn read<T>(
@@ -80,13 +80,15 @@ impl Source {
         convert: fn(Scalar<'_>) -> T,
     ) -> Option<T> {
         match self {
-            Source::Column(column) | Source::Vector { column, .. } => Some(convert(row.value(*column))),
-            Source::Expression(expression) => {
-                let input = expr::Source::row(*row, key.payload(), steps);
+            Computation::Column(column) | Computation::Vector { column, .. } => {
+                Some(convert(row.value(*column)))
+            }
+            Computation::Expression(expression) => {
+                let input = expr::RowInput::row(*row, key.payload(), steps);
                 let value = expression.eval(&input).ok()?;
                 Some(convert(value.scalar()))
             }
-            Source::Category { of, .. } => of.read(row, key, steps, convert),
+            Computation::Category { of, .. } => of.read(row, key, steps, convert),
         }
     }
 }

@@ -22,7 +22,7 @@ use super::{
     Compiled, Features, Matrix,
     cast::{Element, is_nan},
     codes::Codes,
-    compiled::{FeaturePlan, InputPlan, Source},
+    compiled::{Computation, FeaturePlan, InputPlan},
 };
 
 /// The fewest rows that are processed as one chunk. Fewer rows run one by one, because a machine with a
@@ -184,27 +184,27 @@ impl<const LANES: usize> Input<'_, '_, LANES> {
             let out = &mut data[feature_start..];
 
             // A category is read like any other value, and `write_scalars` then translates it to its code.
-            let values: &Source = match &feature.source {
-                Source::Category { of, .. } => of,
+            let values: &Computation = match &feature.source {
+                Computation::Category { of, .. } => of,
                 source => source,
             };
             match values {
-                Source::Column(column) => match (&feature.source, schema.slot(*column)) {
-                    (Source::Column(_), Some(slot)) if slot.kind().is_primitive() => {
+                Computation::Column(column) => match (&feature.source, schema.slot(*column)) {
+                    (Computation::Column(_), Some(slot)) if slot.kind().is_primitive() => {
                         self.write_primitive_column(feature, *column, slot, out)
                     }
                     _ => self.write_any_column(feature, *column, out),
                 },
-                Source::Expression(expression) => {
+                Computation::Expression(expression) => {
                     let machine = machine.get_or_insert_with(|| Machine::new(&self.plan.program, self.rows));
                     self.write_expression(feature, machine, entry, expression, out);
                     entry += 1;
                 }
-                Source::Vector { column, .. } => {
+                Computation::Vector { column, .. } => {
                     let rows = self.rows;
                     self.write_vectors(feature, out, |lane| rows[lane].row.value(*column))
                 }
-                Source::Category { .. } => debug_assert!(false, "categories do not nest"),
+                Computation::Category { .. } => debug_assert!(false, "categories do not nest"),
             }
             feature_start += feature.width();
         }
@@ -277,7 +277,7 @@ impl<const LANES: usize> Input<'_, '_, LANES> {
     ) {
         let alive = self.refusals.alive;
         let width = self.plan.width;
-        if let Source::Category { codes, .. } = &feature.source {
+        if let Computation::Category { codes, .. } = &feature.source {
             for lane in alive {
                 let code = self.category_code(feature, codes, value(lane));
                 out[lane * width] = self.or_refuse(lane, code);

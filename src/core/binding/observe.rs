@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{
     Compiled, Score, ScoreValue,
     cast::{Element, is_nan},
-    compiled::Source,
+    compiled::Computation,
 };
 
 /// The number of characters of a category that are kept. The rest of a longer one is replaced by a hash.
@@ -54,7 +54,7 @@ impl Compiled {
         for input in &self.inputs {
             for feature in &input.features {
                 let convert: fn(Scalar<'_>) -> Option<Observation> = match feature.source {
-                    Source::Category { .. } => as_coded_category,
+                    Computation::Category { .. } => as_coded_category,
                     _ if input.kind == ElementKind::Str => as_text,
                     _ => as_number,
                 };
@@ -78,11 +78,13 @@ impl Compiled {
     }
 }
 
-fn is_periodic(source: &Source, columns: &Periodicity) -> bool {
+fn is_periodic(source: &Computation, columns: &Periodicity) -> bool {
     match source {
-        Source::Column(column) | Source::Vector { column, .. } => columns.is_periodic_column(*column),
-        Source::Expression(expression) => columns.is_periodic(expression),
-        Source::Category { of, .. } => is_periodic(of, columns),
+        Computation::Column(column) | Computation::Vector { column, .. } => {
+            columns.is_periodic_column(*column)
+        }
+        Computation::Expression(expression) => columns.is_periodic(expression),
+        Computation::Category { of, .. } => is_periodic(of, columns),
     }
 }
 

@@ -20,7 +20,7 @@ use embergrid_api::{
 };
 use embergrid_base::row::Schema;
 use embergrid_catalog::{Binding, Catalog, Map, ModelVersion};
-use embergrid_definitions::expr::{Predicate, Source};
+use embergrid_definitions::expr::{Predicate, RowInput};
 use embergrid_types::{Error, Result, cold_sort_by, nearest, shown_name};
 
 use super::{
@@ -87,7 +87,7 @@ impl ReasonsPlan {
 
     /// Whether a row gets reasons. It also does if the condition fails, as on a division by zero, because an
     /// alert may be waiting for them.
-    pub fn selects(&self, row: &Source<'_>) -> bool {
+    pub fn selects(&self, row: &RowInput<'_>) -> bool {
         matches!(self.when.test(row), Ok(Some(true)) | Err(_))
     }
 

@@ -1,6 +1,6 @@
 //! Rules 80 and 81 in the catalog, with commands admitted as the control leader does.
 
-use embergrid_api::resource::{Json, Source, rollout::RolloutAction};
+use embergrid_api::resource::{Json, ResourceFile, rollout::RolloutAction};
 use embergrid_catalog::{
     Binding, Catalog, ChangeSet, Command, ElementKind, Founding, GuardCounts, GuardVerdict,
     MAX_REVISION_LOG_BYTES, ModelVersion, Node, OutputRole, RECENT_REVISIONS, Response, RestoreStep,
@@ -24,7 +24,7 @@ const PROMOTE: RolloutAction = RolloutAction::Promote { guarded: false };
 const GUARDED: RolloutAction = RolloutAction::Promote { guarded: true };
 
 fn apply(text: &str) -> Command {
-    let source = Source { place: "test".into(), text: format!("format = 1\n{text}") };
+    let source = ResourceFile { place: "test".into(), text: format!("format = 1\n{text}") };
     Command::Apply(ChangeSet::parse(&[source], None).unwrap())
 }
 

@@ -1,4 +1,4 @@
-//! Finds the [`Source`] of each feature of a model: the column or the expression that gives its values.
+//! Finds the [`Computation`] of each feature of a model: the column or the expression that gives its values.
 //!
 //! A binding may list an expression for a feature under `[features]`. Any other feature is read from the
 //! column of the same name. In both cases, the type of the values must suit the elements of the model's
@@ -13,7 +13,7 @@ use embergrid_types::{Categories, Error, ErrorDetail, KeyKind, Result};
 
 use super::{
     codes::Codes,
-    compiled::{FeaturePlan, Source},
+    compiled::{Computation, FeaturePlan},
 };
 
 /// Plans a feature of an input whose elements have the type `element_kind`.
@@ -24,14 +24,14 @@ pub(super) fn plan(
     name: &str,
     element_kind: ElementKind,
     categories: Option<&Categories>,
-    find_source: impl FnOnce(Element<'_>) -> Result<Source>,
+    find_source: impl FnOnce(Element<'_>) -> Result<Computation>,
 ) -> Result<FeaturePlan> {
     let codes = categories.map(Codes::new);
     let element = Element { kind: element_kind, codes: codes.as_ref() };
     let values = find_source(element).map_err(|error| error.within(format_args!("feature `{name}`")))?;
 
     let source = match codes {
-        Some(codes) => Source::Category { of: Box::new(values), codes: Arc::new(codes) },
+        Some(codes) => Computation::Category { of: Box::new(values), codes: Arc::new(codes) },
         None => values,
     };
     Ok(FeaturePlan { name: Arc::from(name), source })
@@ -44,7 +44,7 @@ pub(super) fn find(
     expressions: &BTreeMap<String, String>,
     key_kind: Option<KeyKind>,
     schema: &Schema,
-) -> Result<Source> {
+) -> Result<Computation> {
     let Some(text) = expressions.get(name) else { return from_column(name, element, schema) };
 
     // The name of another column is not parsed, so it needs no quotes even if it is no SQL identifier.
@@ -57,7 +57,7 @@ pub(super) fn find(
 
 /// Plans an expression that is already parsed, as an argument of `predict` in a query is. If it is just a
 /// column, that column is read directly.
-pub(super) fn from_parsed(expression: Expr, element: Element<'_>, schema: &Schema) -> Result<Source> {
+pub(super) fn from_parsed(expression: Expr, element: Element<'_>, schema: &Schema) -> Result<Computation> {
     let column = expression.as_column();
     let kind = match column {
         Some(column) => Some(schema.columns()[column].kind),
@@ -71,21 +71,21 @@ pub(super) fn from_parsed(expression: Expr, element: Element<'_>, schema: &Schem
     }
 
     Ok(match (column, kind) {
-        (Some(column), Some(Kind::Vector(len))) => Source::Vector { column, len: len as usize },
-        (Some(column), _) => Source::Column(column),
-        (None, _) => Source::Expression(Arc::new(expression)),
+        (Some(column), Some(Kind::Vector(len))) => Computation::Vector { column, len: len as usize },
+        (Some(column), _) => Computation::Column(column),
+        (None, _) => Computation::Expression(Arc::new(expression)),
     })
 }
 
 /// Plans to read the column `name`.
-fn from_column(name: &str, element: Element<'_>, schema: &Schema) -> Result<Source> {
+fn from_column(name: &str, element: Element<'_>, schema: &Schema) -> Result<Computation> {
     let column = schema.require(name)?;
     check_visible(column, schema)?;
 
     match schema.columns()[column].kind {
-        kind if element.takes(kind) => Ok(Source::Column(column)),
+        kind if element.takes(kind) => Ok(Computation::Column(column)),
         kind @ Kind::Vector(len) if element.takes_vector(kind) => {
-            Ok(Source::Vector { column, len: len as usize })
+            Ok(Computation::Vector { column, len: len as usize })
         }
         kind => Err(wrong_type(format_args!("the column `{name}`"), kind, element)
             .detail(ErrorDetail::ColumnType(name.to_owned()))
@@ -97,7 +97,12 @@ fn from_column(name: &str, element: Element<'_>, schema: &Schema) -> Result<Sour
 }
 
 /// Parses and plans the expression `text`.
-fn from_text(text: &str, element: Element<'_>, key_kind: Option<KeyKind>, schema: &Schema) -> Result<Source> {
+fn from_text(
+    text: &str,
+    element: Element<'_>,
+    key_kind: Option<KeyKind>,
+    schema: &Schema,
+) -> Result<Computation> {
     let expression = Expr::parse(text, &Scope::feature(schema, key_kind))?;
     for column in expression.columns() {
         check_visible(column, schema)?;
@@ -105,7 +110,7 @@ fn from_text(text: &str, element: Element<'_>, key_kind: Option<KeyKind>, schema
 
     match expression.kind() {
         Some(kind) if element.takes(kind) || element.takes_vector(kind) => {
-            Ok(Source::Expression(Arc::new(expression)))
+            Ok(Computation::Expression(Arc::new(expression)))
         }
         Some(kind) => Err(wrong_type(format_args!("`{text}`"), kind, element)),
         None => Err(Error::invalid(format!("`{text}` is always null"))),
@@ -176,22 +181,22 @@ fn check_visible(column: usize, schema: &Schema) -> Result<()> {
     Ok(())
 }
 
-impl Source {
+impl Computation {
     /// The expression that computes the feature, unless it is read from a column.
     pub(super) fn expression(&self) -> Option<&Expr> {
         match self {
-            Source::Column(_) | Source::Vector { .. } => None,
-            Source::Expression(expression) => Some(expression),
-            Source::Category { of, .. } => of.expression(),
+            Computation::Column(_) | Computation::Vector { .. } => None,
+            Computation::Expression(expression) => Some(expression),
+            Computation::Category { of, .. } => of.expression(),
         }
     }
 
     /// The columns that the feature reads.
     pub(super) fn columns(&self) -> Vec<usize> {
         match self {
-            Source::Column(column) | Source::Vector { column, .. } => vec![*column],
-            Source::Expression(expression) => expression.columns().collect(),
-            Source::Category { of, .. } => of.columns(),
+            Computation::Column(column) | Computation::Vector { column, .. } => vec![*column],
+            Computation::Expression(expression) => expression.columns().collect(),
+            Computation::Category { of, .. } => of.columns(),
         }
     }
 }
@@ -200,9 +205,11 @@ impl FeaturePlan {
     /// The number of elements that the feature fills in each row of its input.
     pub(super) fn width(&self) -> usize {
         match &self.source {
-            Source::Vector { len, .. } => *len,
-            Source::Expression(expression) if let Some(Kind::Vector(len)) = expression.kind() => len as usize,
-            Source::Column(_) | Source::Expression(_) | Source::Category { .. } => 1,
+            Computation::Vector { len, .. } => *len,
+            Computation::Expression(expression) if let Some(Kind::Vector(len)) = expression.kind() => {
+                len as usize
+            }
+            Computation::Column(_) | Computation::Expression(_) | Computation::Category { .. } => 1,
         }
     }
 }

@@ -18,7 +18,7 @@ use embergrid_api::{
 };
 use embergrid_base::row::{Kind, RowRef, Schema};
 use embergrid_catalog::{Binding, Catalog, Map};
-use embergrid_definitions::expr::{Predicate, Source, StepBudget};
+use embergrid_definitions::expr::{Predicate, RowInput, StepBudget};
 use embergrid_types::{Error, KeyRef, Result, Timestamp, shown_name};
 
 use super::{Case, Contender, Evaluated, Pairing, Point, Sample, Summary, quality, summary::Exclusion};
@@ -154,7 +154,7 @@ impl Backtest {
         let label = match &self.label {
             Some(label) => label
                 .is_positive
-                .test(&Source::row(row, key, &steps))
+                .test(&RowInput::row(row, key, &steps))
                 .map_err(|error| error.within(format_args!("the label of row {key}")))?,
             None => None,
         };

@@ -5,7 +5,7 @@
 //! what the rule does to new writes. So they are skipped, and the report names the column.
 
 use embergrid_base::row::RowRef;
-use embergrid_definitions::expr::{Source, StepBudget};
+use embergrid_definitions::expr::{RowInput, StepBudget};
 use embergrid_types::{KeyRef, Result};
 
 use super::{Case, Contender, Evaluated, Pairing};
@@ -57,7 +57,7 @@ impl Pairing {
             }
 
             let fails_again = expression.columns().any(|input| row.is_missing(input))
-                || expression.eval_known(&Source::row(row, key, &steps)).is_none();
+                || expression.eval_known(&RowInput::row(row, key, &steps)).is_none();
             if fails_again {
                 lacking.retain(|other| *other != column);
             }

@@ -19,7 +19,7 @@ pub(super) struct Part {
     /// The flow control credits that messages have used, and that have not been returned to the feed yet.
     /// Borrowed credits do not count.
     pub(super) used_credits: u32,
-    source: Source,
+    source: Holder,
     /// The number of the latest attempt to open it.
     attempt: u32,
 }
@@ -37,7 +37,7 @@ pub(super) enum Progress {
 
 /// The node that a part is read from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Source {
+enum Holder {
     Closed,
     /// The node has yet to confirm the latest attempt. Its messages until then belong to earlier ones.
     Opening(NodeId),
@@ -48,7 +48,7 @@ impl Part {
     pub(super) fn new(start: Start) -> Self {
         let progress = Progress::Beginning(start);
         let mut part =
-            Part { progress, first_position: None, used_credits: 0, source: Source::Closed, attempt: 0 };
+            Part { progress, first_position: None, used_credits: 0, source: Holder::Closed, attempt: 0 };
         if let Start::After(position) = start {
             part.set_progress(Progress::At(position));
         }
@@ -72,18 +72,18 @@ impl Part {
     /// The node at which it is open or being opened.
     pub(super) fn node(&self) -> Option<NodeId> {
         match self.source {
-            Source::Opening(node) | Source::Open(node) => Some(node),
-            Source::Closed => None,
+            Holder::Opening(node) | Holder::Open(node) => Some(node),
+            Holder::Closed => None,
         }
     }
 
     pub(super) fn is_open_at(&self, node: NodeId) -> bool {
-        self.source == Source::Open(node)
+        self.source == Holder::Open(node)
     }
 
     /// Begins an attempt to open it at a node, and returns the request for that node.
     pub(super) fn open(&mut self, node: NodeId) -> Request {
-        self.source = Source::Opening(node);
+        self.source = Holder::Opening(node);
         self.attempt = self.attempt.wrapping_add(1);
         self.used_credits = 0;
 
@@ -97,9 +97,9 @@ impl Part {
 
     /// Takes a node's confirmation of an attempt. Returns false if that is not the latest one.
     pub(super) fn confirm(&mut self, node: NodeId, attempt: u32) -> bool {
-        let is_latest = self.source == Source::Opening(node) && self.attempt == attempt;
+        let is_latest = self.source == Holder::Opening(node) && self.attempt == attempt;
         if is_latest {
-            self.source = Source::Open(node);
+            self.source = Holder::Open(node);
         }
         is_latest
     }
@@ -107,7 +107,7 @@ impl Part {
     /// Ends the present attempt, and returns its node; `None` if it was closed already.
     pub(super) fn close(&mut self) -> Option<NodeId> {
         let node = self.node();
-        self.source = Source::Closed;
+        self.source = Holder::Closed;
         node
     }
 }

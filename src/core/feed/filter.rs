@@ -10,7 +10,7 @@ use embergrid_base::mutant::Mutant;
 use embergrid_definitions::expr::StepBudget;
 use embergrid_types::{Error, Position, Result, RowVersion};
 
-use super::{Event, EventKind, Source, is_readable};
+use super::{Event, EventKind, FeedInput, is_readable};
 use crate::{
     filter::RowFilter,
     partition::{Change, Cutover, View},
@@ -29,7 +29,7 @@ impl RowFilter {
 
     /// Adopts the partition's current catalog, for a subscriber that begins or skips to the end of the log.
     /// Fails if this node does not have that catalog yet, or the partition does not have the map.
-    pub(super) fn catch_up(&mut self, source: &Source<'_>) -> Result<()> {
+    pub(super) fn catch_up(&mut self, source: &FeedInput<'_>) -> Result<()> {
         if !is_readable(source.log, source.view) {
             let error = Error::unavailable("this node has not yet received the partition's catalog");
             return Err(error.hint("retry in a moment"));
@@ -55,19 +55,19 @@ impl RowFilter {
     ///
     /// The outer error says that the row cannot be read, and ends the subscription. The inner one is a
     /// failure of the condition on this row, which is reported as an event.
-    fn select(&self, row: Option<&Record>, turn: &StepBudget) -> Result<Result<bool>> {
+    fn select(&self, row: Option<&Record>, slice: &StepBudget) -> Result<Result<bool>> {
         let steps = StepBudget::for_row();
         let selected = match row {
             Some(row) => self.evaluate(row, &steps),
             None => Ok(Ok(false)),
         };
-        turn.spend(steps.spent());
+        slice.spend(steps.spent());
         selected
     }
 
     /// The event for a row of a snapshot, or `None` if the condition is false for it.
-    pub(super) fn snapshot(&self, row: &Record, turn: &StepBudget) -> Result<Option<Event>> {
-        let failure = match self.select(Some(row), turn)? {
+    pub(super) fn snapshot(&self, row: &Record, slice: &StepBudget) -> Result<Option<Event>> {
+        let failure = match self.select(Some(row), slice)? {
             Ok(false) => return Ok(None),
             Ok(true) => None,
             Err(error) => Some(Box::new(error)),
@@ -80,7 +80,7 @@ impl RowFilter {
         &self,
         change: &Change,
         position: Position,
-        turn: &StepBudget,
+        slice: &StepBudget,
         mut emit: impl FnMut(Event),
     ) -> Result<()> {
         // A change of the time to live alone is not an event.
@@ -92,8 +92,8 @@ impl RowFilter {
             return Ok(());
         }
 
-        let was_selected = self.select(old, turn)?;
-        let is_selected = self.select(new, turn)?;
+        let was_selected = self.select(old, slice)?;
+        let is_selected = self.select(new, slice)?;
         let selected_old = if was_selected == Ok(true) { old } else { None };
         match (selected_old, new) {
             (old, Some(new)) if is_selected == Ok(true) => {

@@ -22,7 +22,7 @@ use std::{
 use embergrid_types::Seq;
 use smallvec::SmallVec;
 
-use super::{Source, SubscriberId};
+use super::{FeedInput, SubscriberId};
 use crate::{
     filter::{RowFilter, Subjects},
     partition::{Change, Entry, IntMap, Log},
@@ -90,7 +90,7 @@ impl Index {
     }
 
     /// Appends the waiting subscribers that may select a row of this entry. One may appear several times.
-    pub(super) fn find(&mut self, entry: &Entry, source: &Source<'_>, found: &mut Vec<SubscriberId>) {
+    pub(super) fn find(&mut self, entry: &Entry, source: &FeedInput<'_>, found: &mut Vec<SubscriberId>) {
         source.steps.spend(UNPACK_STEPS);
         for group in self.groups.values_mut().filter(|group| !group.waiting.is_empty()) {
             let hashes = group.hash(entry, source);
@@ -141,7 +141,7 @@ impl Index {
 
 impl Group {
     /// Hashes the subjects of the rows that an entry changes in the group's map.
-    fn hash(&self, entry: &Entry, source: &Source<'_>) -> Hashes {
+    fn hash(&self, entry: &Entry, source: &FeedInput<'_>) -> Hashes {
         let mut hashes = SmallVec::new();
         for change in &entry.changes {
             source.steps.spend(HASH_STEPS);
@@ -230,7 +230,7 @@ pub(super) struct Entries<'a> {
 
 impl Entries<'_> {
     /// Whether the entry at `seq` certainly has nothing for the subscriber.
-    pub(super) fn can_skip(&mut self, source: &Source<'_>, seq: Seq) -> bool {
+    pub(super) fn can_skip(&mut self, source: &FeedInput<'_>, seq: Seq) -> bool {
         source.steps.spend(SIGNATURE_STEPS);
 
         let known = match *self.group.signatures.slot(seq) {

@@ -140,7 +140,7 @@ pub enum Effect {
 }
 
 /// The state of the partition that a feed reads, and the budget for reading it.
-pub struct Source<'a> {
+pub struct FeedInput<'a> {
     /// The committed entries that are retained in memory.
     pub log: &'a Log,
     /// The rows as of the last committed entry.
@@ -205,7 +205,7 @@ impl Feed {
     }
 
     /// Takes one input. The work that follows from it is left to [`Feed::advance`].
-    pub fn handle(&mut self, input: Input, source: &Source<'_>, effects: &mut Vec<Effect>) {
+    pub fn handle(&mut self, input: Input, source: &FeedInput<'_>, effects: &mut Vec<Effect>) {
         match input {
             Input::Subscribe { id, attempt, mut filter, kinds, start, credits, snapshot_credits } => {
                 // The feed may still have an earlier attempt of this subscriber.
@@ -284,7 +284,7 @@ impl Feed {
 
     /// Runs one time slice: wakes the subscribers of newly committed entries, and serves the ready ones as
     /// far as the budget goes.
-    pub fn advance(&mut self, source: &Source<'_>, effects: &mut Vec<Effect>) {
+    pub fn advance(&mut self, source: &FeedInput<'_>, effects: &mut Vec<Effect>) {
         if !self.has_work(source.log, source.view) {
             return;
         }
@@ -357,7 +357,7 @@ impl Feed {
     ///
     /// This is charged to the budget, but not cut short by it. It costs less than committing the entries did,
     /// and if the log were trimmed past `matched`, all waiting subscribers would be overrun at once.
-    fn match_entries(&mut self, source: &Source<'_>, unpacked: &mut Unpacked) {
+    fn match_entries(&mut self, source: &FeedInput<'_>, unpacked: &mut Unpacked) {
         let mut found = Vec::new();
         match source.log.after(self.matched) {
             Ok(seqs) => {
@@ -422,7 +422,7 @@ impl Feed {
     fn serve(
         &mut self,
         id: SubscriberId,
-        source: &Source<'_>,
+        source: &FeedInput<'_>,
         unpacked: &mut Unpacked,
         effects: &mut Vec<Effect>,
     ) {

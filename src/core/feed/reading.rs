@@ -11,7 +11,7 @@ use embergrid_definitions::expr::StepBudget;
 use embergrid_types::{Error, Position, Result};
 use smallvec::SmallVec;
 
-use super::{Event, EventKinds, Source, event::cost, index::Entries, subscriber::Rows};
+use super::{Event, EventKinds, FeedInput, event::cost, index::Entries, subscriber::Rows};
 use crate::{filter::RowFilter, partition::Change};
 
 /// A message that has this many events takes no further entry or row; the events of one entry stay together.
@@ -92,7 +92,7 @@ impl<'a> Batch<'a> {
         &mut self,
         filter: &mut RowFilter,
         partial: &mut Partial,
-        source: &Source<'_>,
+        source: &FeedInput<'_>,
         entries: &mut Entries<'_>,
         from: Position,
         is_unseen: impl Fn(&Change) -> bool,

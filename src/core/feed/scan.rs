@@ -8,7 +8,7 @@ use embergrid_base::mutant::Mutant;
 use embergrid_types::{Error, MapId, Position};
 use smallvec::SmallVec;
 
-use super::{Source, subscriber::Rows};
+use super::{FeedInput, subscriber::Rows};
 use crate::{
     partition::Change,
     store::{Cursor, Reader},
@@ -45,7 +45,7 @@ impl Scan {
 
     /// Scans the next shard into `rows`. Returns false if all shards are scanned. The whole log must have
     /// been read.
-    pub(super) fn next_shard(&mut self, source: &Source<'_>, map: MapId) -> Result<bool, Error> {
+    pub(super) fn next_shard(&mut self, source: &FeedInput<'_>, map: MapId) -> Result<bool, Error> {
         let Some(cursor) = self.next else { return Ok(false) };
         let (records, next) = source.reader.scan(map, cursor)?;
         source.steps.spend(SHARD_STEPS + ROW_STEPS * records.len() as u64);

@@ -16,7 +16,7 @@ use embergrid_base::mutant::Mutant;
 use embergrid_types::{Error, Position};
 
 use super::{
-    EventKind, EventKinds, Message, Source, Start,
+    EventKind, EventKinds, FeedInput, Message, Start,
     backlog::Backlog,
     index::Entries,
     reading::{Batch, Partial, Reading},
@@ -112,7 +112,7 @@ impl Subscriber {
         start: Start,
         credits: u32,
         is_durable: bool,
-        source: &Source<'_>,
+        source: &FeedInput<'_>,
     ) -> Self {
         let head = source.log.last();
         let phase = match start {
@@ -184,7 +184,7 @@ impl Subscriber {
     }
 
     /// Whether it has read the whole log, and can take the next event.
-    pub(super) fn is_caught_up(&self, source: &Source<'_>) -> bool {
+    pub(super) fn is_caught_up(&self, source: &FeedInput<'_>) -> bool {
         self.has_credits() && matches!(self.phase, Phase::Following { read, .. } if read == source.log.last())
     }
 
@@ -212,7 +212,7 @@ impl Subscriber {
     }
 
     /// Produces the subscriber's next messages, as far as its credits and the time slice allow.
-    pub(super) fn serve(&mut self, source: &Source<'_>, entries: &mut Entries<'_>) -> Served {
+    pub(super) fn serve(&mut self, source: &FeedInput<'_>, entries: &mut Entries<'_>) -> Served {
         let mut served = Served::default();
         while self.has_credits() {
             if source.steps.is_exhausted() {
@@ -246,7 +246,7 @@ impl Subscriber {
     /// Does the next piece of work of the current phase. An error ends the subscription.
     fn step(
         &mut self,
-        source: &Source<'_>,
+        source: &FeedInput<'_>,
         entries: &mut Entries<'_>,
         messages: &mut Vec<Message>,
     ) -> Result<Next, Error> {
@@ -275,7 +275,7 @@ impl Subscriber {
     /// Reads on in the log, and sends at most one message of changes.
     fn follow(
         &mut self,
-        source: &Source<'_>,
+        source: &FeedInput<'_>,
         entries: &mut Entries<'_>,
         messages: &mut Vec<Message>,
     ) -> Result<Next, Error> {
@@ -293,7 +293,7 @@ impl Subscriber {
         let Some(log) = log else { return Ok(Next::Stop) };
 
         let mut batch = Batch::new(self.kinds, self.credits, source.steps);
-        let source = &Source { log, ..*source };
+        let source = &FeedInput { log, ..*source };
         let reading = batch.read(&mut self.filter, &mut self.partial, source, entries, *read, |_| true);
         if let Reading::UpTo(position) | Reading::Ended(position, _) = &reading {
             *read = *position;
@@ -326,7 +326,7 @@ impl Subscriber {
     /// that are scanned so far, and only then the next shard.
     fn scan(
         &mut self,
-        source: &Source<'_>,
+        source: &FeedInput<'_>,
         entries: &mut Entries<'_>,
         messages: &mut Vec<Message>,
     ) -> Result<Next, Error> {

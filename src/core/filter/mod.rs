@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use embergrid_base::row::{RowRef, Schema};
 use embergrid_catalog::Map;
-use embergrid_definitions::expr::{Predicate, Source, StepBudget};
+use embergrid_definitions::expr::{Predicate, RowInput, StepBudget};
 use embergrid_types::{Error, KeyRef, MapId, Result, Timestamp};
 pub(crate) use equalities::{Equalities, Subjects};
 
@@ -121,10 +121,10 @@ pub(crate) fn scanned_source<'a>(
     record: &'a Record,
     key: KeyRef<'a>,
     steps: &'a StepBudget,
-) -> Result<Source<'a>> {
+) -> Result<RowInput<'a>> {
     Ok(match schema {
-        Some(schema) => Source::row(read_scanned(schema, record)?, key, steps),
-        None => Source::plain(record.value(), key, steps),
+        Some(schema) => RowInput::row(read_scanned(schema, record)?, key, steps),
+        None => RowInput::plain(record.value(), key, steps),
     })
 }
 

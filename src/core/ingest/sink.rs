@@ -398,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pending_purge_brings_the_commit_forward() {
+    fn a_running_purge_brings_the_commit_forward() {
         let mut writer = SinkWriter::resume(&sink(None), None, TABLE, 0, 0).unwrap();
         writer.written(1, 1, 0);
         writer.follow_purge(Some(30));

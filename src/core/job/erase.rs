@@ -23,7 +23,7 @@ use embergrid_types::{Backoff, Error, Key, PartitionId, Result, RowVersion, Time
 
 use super::{Pass, pace::next_batch, pass::Target};
 use crate::{
-    partition::{Amendment, Barrier, EraseStep, JobWork, LatestPlan, MapView, Mark, Rebase},
+    partition::{Amendment, Barrier, BarrierPosition, EraseStep, JobWork, LatestPlan, MapView, Rebase},
     store::Record,
 };
 
@@ -99,7 +99,7 @@ pub(super) async fn windows(target: &Target<'_>) -> Result<JobPart> {
 
     // A write announces its event to the window state's partition before it commits. If it then failed, the
     // announced event would show its values to other rows until it times out.
-    target.submit(JobWork::Erase(eraser.clone(), EraseStep::PendingEvents)).await?;
+    target.submit(JobWork::Erase(eraser.clone(), EraseStep::AnnouncedEvents)).await?;
 
     let plans: Vec<_> = target.map.plans().collect();
     for (id, plan) in plans {
@@ -190,11 +190,11 @@ async fn begin(target: &Target<'_>) -> Result<Arc<Eraser>> {
 /// Waits until the writes in flight have ended. One of them may have read a value before the previous stage
 /// erased it, and would otherwise store it behind this stage's scan.
 async fn await_writes(target: &Target<'_>) -> Result<()> {
-    let mut mark = target.barrier(Barrier::Committed).await?;
+    let mut reached = target.barrier(Barrier::Committed).await?;
     if Mutant::ErasesBeforeWrites.is_on() {
-        mark = Mark::default();
+        reached = BarrierPosition::default();
     }
-    target.barrier(Barrier::Finished(mark)).await?;
+    target.barrier(Barrier::Finished(reached)).await?;
     Ok(())
 }
 

@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// The boxed future that the asynchronous methods of a [`Host`] return.
-pub type Pending<'a, T> = Pin<Box<dyn Future<Output = Result<T>> + Send + 'a>>;
+pub type HostFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T>> + Send + 'a>>;
 
 /// The effects that a job can have. Each call is one attempt: the job retries it after a transient error.
 pub trait Host: Send + Sync {
@@ -25,25 +25,25 @@ pub trait Host: Send + Sync {
     fn now(&self) -> Now;
 
     /// Waits for the next delay of a backoff.
-    fn sleep(&self, backoff: &mut Backoff) -> Pending<'_, ()>;
+    fn sleep(&self, backoff: &mut Backoff) -> HostFuture<'_, ()>;
 
     /// Returns the reader of a partition whose primary is on this node.
     fn reader(&self, partition: PartitionId) -> Result<Reader>;
 
     /// Hands work to a partition whose primary is on this node. The work is sent at once, before the result
     /// is polled. `map` is the map's definition as the job knows it.
-    fn submit(&self, partition: PartitionId, map: Arc<MapView>, work: JobWork) -> Pending<'_, WorkReply>;
+    fn submit(&self, partition: PartitionId, map: Arc<MapView>, work: JobWork) -> HostFuture<'_, WorkReply>;
 
     /// Asks the primary of a partition, on whichever node, for a barrier: it answers when the barrier's
     /// condition holds and all earlier entries are committed.
-    fn barrier(&self, partition: PartitionId, map: MapId, barrier: Barrier) -> Pending<'_, WorkReply>;
+    fn barrier(&self, partition: PartitionId, map: MapId, barrier: Barrier) -> HostFuture<'_, WorkReply>;
 
     /// Fetches one page of the events of a partition's rows from its primary, on whichever node.
-    fn pull_events(&self, partition: PartitionId, query: EventQuery) -> Pending<'_, EventPage>;
+    fn pull_events(&self, partition: PartitionId, query: EventQuery) -> HostFuture<'_, EventPage>;
 
     /// Reads a prefix of the `wanted` rows, in their order, from whichever nodes have them. It returns as
     /// many as fit into a bounded amount of memory, and at least one. A row that does not exist is `None`.
-    fn read_rows<'a>(&'a self, wanted: &'a [WantedRow]) -> Pending<'a, Vec<Option<Record>>>;
+    fn read_rows<'a>(&'a self, wanted: &'a [WantedRow]) -> HostFuture<'a, Vec<Option<Record>>>;
 
     /// The number of rows that the model of a binding can score without occupying a thread for long.
     fn rows_per_batch(&self, binding: &Compiled) -> Result<usize>;
@@ -59,19 +59,19 @@ pub trait Host: Send + Sync {
 
     /// Runs the stage of a backtest, and returns the report for its home partition. A backtest measures the
     /// CPU time of real models, so only a node implements this.
-    fn backtest<'a>(&'a self, _pass: &'a super::Pass, _home: PartitionId) -> Pending<'a, JobPart> {
+    fn backtest<'a>(&'a self, _pass: &'a super::Pass, _home: PartitionId) -> HostFuture<'a, JobPart> {
         Box::pin(async { Err(Error::internal("this host runs no backtests")) })
     }
 
     /// Whether every node has finished a purge: has deleted what it had logged before this catalog version.
     /// The error is transient, and names the nodes that need an operator.
-    fn has_purged(&self, purge: CatalogVersion) -> Pending<'_, bool>;
+    fn has_purged(&self, purge: CatalogVersion) -> HostFuture<'_, bool>;
 
     /// Reports a finished partition to the catalog.
     fn report(&self, part: JobPart);
 
     /// Reports to the catalog why the job makes no progress.
-    fn report_stall(&self, _error: &Error) -> Pending<'_, ()> {
+    fn report_stall(&self, _error: &Error) -> HostFuture<'_, ()> {
         Box::pin(async { Ok(()) })
     }
 

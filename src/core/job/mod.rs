@@ -24,7 +24,7 @@ mod update;
 mod verify;
 
 pub use self::{
-    host::{Host, Pending, WantedRow},
+    host::{Host, HostFuture, WantedRow},
     pass::Pass,
     replay::events::{EventPage, EventQuery},
 };

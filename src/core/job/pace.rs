@@ -2,11 +2,11 @@
 //!
 //! A job shares its threads with client requests, and the pool cannot preempt it. So it cuts its work into
 //! time slices, and yields between them. A job reads no clock for this. It counts *steps*, the unit in which
-//! a [`StepBudget`] measures the evaluation of expressions: [`TURN_STEPS`] of them take about a millisecond.
+//! a [`StepBudget`] measures the evaluation of expressions: [`SLICE_STEPS`] of them take about a millisecond.
 
 use std::{future::poll_fn, mem, task::Poll};
 
-use embergrid_definitions::expr::{StepBudget, TURN_STEPS};
+use embergrid_definitions::expr::{SLICE_STEPS, StepBudget};
 use embergrid_types::Result;
 
 /// The steps that are charged for each row or event, in addition to those of its expressions.
@@ -35,7 +35,7 @@ impl TimeSlice {
     /// Counts one item that has taken `steps`, and yields every few milliseconds.
     pub(super) async fn spend(&mut self, steps: u64) {
         self.0 += ITEM_STEPS + steps;
-        if self.0 >= 4 * TURN_STEPS {
+        if self.0 >= 4 * SLICE_STEPS {
             self.0 = 0;
             yield_now().await;
         }
@@ -47,7 +47,7 @@ impl TimeSlice {
 ///
 /// `select` gets each row with a budget for its expressions. It returns `None` to skip the row, or else a
 /// size in bytes and the item for the batch. The batch is full at `max_items`, at [`BATCH_BYTES`], or when
-/// its items have taken [`TURN_STEPS`].
+/// its items have taken [`SLICE_STEPS`].
 ///
 /// # Errors
 /// The first error of `select`. The items that were collected by then are dropped.
@@ -70,7 +70,7 @@ pub(super) async fn next_batch<R, T>(
             // The steps are limited too, because the primary may evaluate the expressions of the whole batch
             // again, without a pause.
             batch_steps += steps.spent();
-            if batch.len() >= max_items || batch_bytes >= BATCH_BYTES || batch_steps >= TURN_STEPS {
+            if batch.len() >= max_items || batch_bytes >= BATCH_BYTES || batch_steps >= SLICE_STEPS {
                 break;
             }
         }

@@ -21,7 +21,7 @@ use super::{
     Host, erase, rebuild::rebuild, replay::replay, score::score, seed::seed, update::update, verify,
 };
 use crate::{
-    partition::{Amendment, Barrier, JobWork, MapView, Mark, Rebase, View, WorkReply},
+    partition::{Amendment, Barrier, BarrierPosition, JobWork, MapView, Rebase, View, WorkReply},
     store::{Reader, Record, TableReader},
 };
 
@@ -93,17 +93,20 @@ impl Pass {
     /// admitted under an older definition of the map.
     ///
     /// Returns each partition with the position of a barrier behind those writes.
-    pub(super) async fn await_writes(&self, open: &[PartitionId]) -> Result<Vec<(Target<'_>, Mark)>> {
+    pub(super) async fn await_writes(
+        &self,
+        open: &[PartitionId],
+    ) -> Result<Vec<(Target<'_>, BarrierPosition)>> {
         // Take a position in every partition before waiting in any, so that the waits overlap.
         let mut targets = Vec::new();
         for partition in open {
             let target = self.target(*partition)?;
-            let mark = target.barrier(Barrier::Definition).await?;
-            targets.push((target, mark));
+            let reached = target.barrier(Barrier::Definition).await?;
+            targets.push((target, reached));
         }
 
-        for (target, mark) in &mut targets {
-            *mark = target.barrier(Barrier::Finished(*mark)).await?;
+        for (target, reached) in &mut targets {
+            *reached = target.barrier(Barrier::Finished(*reached)).await?;
         }
         Ok(targets)
     }
@@ -223,8 +226,8 @@ impl Target<'_> {
     }
 
     /// Waits for a barrier, and returns the position at which the primary has reached it.
-    pub(super) async fn barrier(&self, barrier: Barrier) -> Result<Mark> {
-        self.submit(JobWork::Barrier(barrier)).await?.into_mark()
+    pub(super) async fn barrier(&self, barrier: Barrier) -> Result<BarrierPosition> {
+        self.submit(JobWork::Barrier(barrier)).await?.into_position()
     }
 
     /// Submits *amendments*, changes to rows as the job has read them, until each is stored or obsolete. For

@@ -161,8 +161,8 @@ fn amend(view: &MapView, record: &Record, now: Timestamp) -> Result<Option<Amend
         events = section_events(view, (&key, row), &steps, progress.sent..sent, now, failed)?;
 
         if !Mutant::SeedsTwice.is_on() {
-            let mark = (context.progress, Progress { sent, ..progress }.scalar());
-            marked = Some(with_scores(&enricher.schema, record.value(), &[mark])?);
+            let progress_column = (context.progress, Progress { sent, ..progress }.scalar());
+            marked = Some(with_scores(&enricher.schema, record.value(), &[progress_column])?);
         }
     }
 

@@ -18,7 +18,7 @@ use super::*;
 use crate::{
     binding::{Compiled, Score, ScoreValue, Scores},
     partition::{
-        Barrier, Input, JobWork, MapView, Mark, View, WorkReply,
+        Barrier, BarrierPosition, Input, JobWork, MapView, View, WorkReply,
         tests::bench::{Bench, card},
     },
     store::{Reader, Record},
@@ -81,7 +81,7 @@ impl Host for Recorder {
         self.log().now
     }
 
-    fn sleep(&self, _: &mut Backoff) -> Pending<'_, ()> {
+    fn sleep(&self, _: &mut Backoff) -> HostFuture<'_, ()> {
         self.log().now.mono_us += 1_000_000;
         Box::pin(ready(Ok(())))
     }
@@ -90,10 +90,10 @@ impl Host for Recorder {
         Ok(self.reader.clone())
     }
 
-    fn submit(&self, _: PartitionId, _: Arc<MapView>, work: JobWork) -> Pending<'_, WorkReply> {
+    fn submit(&self, _: PartitionId, _: Arc<MapView>, work: JobWork) -> HostFuture<'_, WorkReply> {
         let reply = match work {
             JobWork::Barrier(Barrier::Horizons) => WorkReply::Horizons(self.log().horizons.clone()),
-            JobWork::Barrier(_) => WorkReply::Reached(Mark::default()),
+            JobWork::Barrier(_) => WorkReply::Reached(BarrierPosition::default()),
             _ => WorkReply::Amended { locked: 0, obsolete: 0 },
         };
         self.log().submitted.push(work);
@@ -104,16 +104,16 @@ impl Host for Recorder {
         })
     }
 
-    fn barrier(&self, partition: PartitionId, map: MapId, barrier: Barrier) -> Pending<'_, WorkReply> {
+    fn barrier(&self, partition: PartitionId, map: MapId, barrier: Barrier) -> HostFuture<'_, WorkReply> {
         self.submit(partition, self.view.maps[&map].clone(), JobWork::Barrier(barrier))
     }
 
-    fn pull_events(&self, _: PartitionId, query: EventQuery) -> Pending<'_, EventPage> {
+    fn pull_events(&self, _: PartitionId, query: EventQuery) -> HostFuture<'_, EventPage> {
         self.log().pulls += 1;
         Box::pin(ready(query.page(&self.view.maps[&query.map], self.log().remote_rows.clone())))
     }
 
-    fn read_rows<'a>(&'a self, keys: &'a [WantedRow]) -> Pending<'a, Vec<Option<Record>>> {
+    fn read_rows<'a>(&'a self, keys: &'a [WantedRow]) -> HostFuture<'a, Vec<Option<Record>>> {
         self.log().lookups += keys.len();
         Box::pin(ready(Ok(vec![None; keys.len()])))
     }
@@ -132,11 +132,11 @@ impl Host for Recorder {
         Ok(rows.iter().map(|row| (row.clone(), Ok(Scores::from_iter([score()])))).collect())
     }
 
-    fn has_purged(&self, _: CatalogVersion) -> Pending<'_, bool> {
+    fn has_purged(&self, _: CatalogVersion) -> HostFuture<'_, bool> {
         Box::pin(ready(Ok(true)))
     }
 
-    fn report_stall(&self, _: &Error) -> Pending<'_, ()> {
+    fn report_stall(&self, _: &Error) -> HostFuture<'_, ()> {
         self.log().stalls += 1;
         Box::pin(ready(Ok(())))
     }

@@ -13,7 +13,9 @@ use embergrid_base::mutant::Mutant;
 use embergrid_catalog::DeleteEffect;
 use embergrid_types::{Error, KeyKind, Result};
 
-use super::{Decoded, Field, Fields, Input, Mapping, Metadata, NoFields, Part, check_size, origin::Record};
+use super::{
+    Decoded, Field, Fields, Input, Mapping, Metadata, NoFields, Part, check_size, extractor::Record,
+};
 use crate::partition::{ReplacementKind, SnapshotKind};
 
 const TOMBSTONE_HINT: &str = "the key of a tombstone must identify its row: \

@@ -10,7 +10,7 @@ use embergrid_types::Result;
 
 use super::{
     Decoded, Field, Fields, Input, Mapping, Metadata, Stream,
-    origin::{Record, Role},
+    extractor::{Record, Role},
 };
 
 impl Mapping {

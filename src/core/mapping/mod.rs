@@ -19,7 +19,7 @@
 //! | `decoded` | the write that a record becomes |
 //! | `watch` | warnings about fields that records never have, or no longer have |
 //! | `plan` | compiles a source's `where`, `columns` and `set` against its map |
-//! | `origin` | evaluates a path or an expression on one record |
+//! | `extractor` | evaluates a path or an expression on one record |
 //! | `write` | builds a put, an update or a removal from those values |
 //! | `change` | the writes that follow an upstream insert, update or delete |
 //! | `update` | upstream updates, by which a row may enter `where`, leave it, or get another key |
@@ -29,10 +29,10 @@
 mod change;
 mod decoded;
 mod dropped;
+mod extractor;
 mod field;
 pub mod hive;
 mod metadata;
-mod origin;
 mod path;
 mod plan;
 mod time_hint;
@@ -47,7 +47,7 @@ use embergrid_catalog::DeleteEffect;
 use embergrid_definitions::expr::{Part, Step};
 use embergrid_types::{Error, KeyKind, Result, shown_name};
 
-use self::origin::{Formula, Operand, Origin};
+use self::extractor::{Extractor, Formula, Operand};
 pub use self::{
     change::{Change, Old, Writes},
     decoded::{Decoded, MAX_RECORD_BYTES, check_size, too_long},
@@ -65,13 +65,13 @@ pub struct Mapping {
     inputs: Vec<Input>,
     /// The source's `where`.
     filter: Option<Formula>,
-    key: Origin,
+    key: Extractor,
     /// The name under which `columns` and error messages refer to the key.
     key_name: String,
     /// The type of the map's keys, or `None` if it takes keys of any type.
     key_kind: Option<KeyKind>,
     /// The provenance of each column that clients write, or `None` if `set` leaves the column out.
-    columns: Vec<Option<Origin>>,
+    columns: Vec<Option<Extractor>>,
     /// For each of `columns`, whether the source's status should warn when no record has its fields.
     is_expected: Vec<bool>,
     /// The columns that a model reads. Empty if the source only updates rows.
@@ -151,9 +151,9 @@ impl Mapping {
         if reads_part(self.key.operands()) {
             return Some(self.key_name.as_str());
         }
-        for (column, origin) in self.schema_columns().iter().zip(&self.columns) {
-            if let Some(origin) = origin
-                && reads_part(origin.operands())
+        for (column, extractor) in self.schema_columns().iter().zip(&self.columns) {
+            if let Some(extractor) = extractor
+                && reads_part(extractor.operands())
             {
                 return Some(column.name.as_str());
             }
@@ -170,10 +170,10 @@ impl Mapping {
             return true;
         }
 
-        for (origin, &is_expected) in self.columns.iter().zip(&self.is_expected) {
+        for (extractor, &is_expected) in self.columns.iter().zip(&self.is_expected) {
             if is_expected
-                && let Some(origin) = origin
-                && self.inputs_of(origin).any(|read| read.index == input.index)
+                && let Some(extractor) = extractor
+                && self.inputs_of(extractor).any(|read| read.index == input.index)
             {
                 return true;
             }
@@ -185,13 +185,13 @@ impl Mapping {
     pub fn key_inputs(&self) -> impl Iterator<Item = &Input> {
         let affinity_column = self.schema().and_then(Schema::affinity);
         let affinity = affinity_column.and_then(|column| self.columns[column].as_ref());
-        [&self.key].into_iter().chain(affinity).flat_map(|origin| self.inputs_of(origin))
+        [&self.key].into_iter().chain(affinity).flat_map(|extractor| self.inputs_of(extractor))
     }
 
     /// The fields that [`Mapping::sort_key`] reads: those of the key, the affinity and the event time.
     pub fn sort_inputs(&self, time_column: usize) -> impl Iterator<Item = &Input> {
         let time = self.columns.get(time_column).into_iter().flatten();
-        self.key_inputs().chain(time.flat_map(|origin| self.inputs_of(origin)))
+        self.key_inputs().chain(time.flat_map(|extractor| self.inputs_of(extractor)))
     }
 
     /// The fields that decide which rows the map has: those of the key, the affinity and `where`.
@@ -208,8 +208,8 @@ impl Mapping {
     /// The fields that the column of this name reads.
     pub fn column_inputs<'m>(&'m self, name: &str) -> impl Iterator<Item = &'m Input> + use<'m> {
         let column = self.schema().and_then(|schema| schema.column(name));
-        let origin = column.and_then(|column| self.columns.get(column)?.as_ref());
-        origin.into_iter().flat_map(|origin| self.inputs_of(origin))
+        let extractor = column.and_then(|column| self.columns.get(column)?.as_ref());
+        extractor.into_iter().flat_map(|extractor| self.inputs_of(extractor))
     }
 
     /// Whether the source puts whole rows, as opposed to setting columns of stored ones.
@@ -224,16 +224,16 @@ impl Mapping {
 
     /// The types of the columns that take this input directly, without an expression.
     pub fn kinds(&self, input: &Input) -> impl Iterator<Item = Kind> {
-        self.columns.iter().zip(self.schema_columns()).filter_map(|(origin, column)| match origin {
-            Some(Origin::Path(operand)) if operand.input() == Some(input.index) => Some(column.kind),
+        self.columns.iter().zip(self.schema_columns()).filter_map(|(extractor, column)| match extractor {
+            Some(Extractor::Path(operand)) if operand.input() == Some(input.index) => Some(column.kind),
             _ => None,
         })
     }
 
     /// Whether an expression of a column, of the key or of `where` reads this input.
     pub fn is_operand(&self, input: &Input) -> bool {
-        let origins = self.columns.iter().flatten().chain([&self.key]);
-        let formulas = origins.filter_map(Origin::formula).chain(&self.filter);
+        let extractors = self.columns.iter().flatten().chain([&self.key]);
+        let formulas = extractors.filter_map(Extractor::formula).chain(&self.filter);
         formulas.flat_map(|formula| &formula.operands).any(|operand| operand.input() == Some(input.index))
     }
 
@@ -310,8 +310,8 @@ impl Mapping {
         Ok(resolved)
     }
 
-    fn inputs_of<'m>(&'m self, origin: &'m Origin) -> impl Iterator<Item = &'m Input> {
-        origin.operands().iter().filter_map(Operand::input).map(|index| &self.inputs[index])
+    fn inputs_of<'m>(&'m self, extractor: &'m Extractor) -> impl Iterator<Item = &'m Input> {
+        extractor.operands().iter().filter_map(Operand::input).map(|index| &self.inputs[index])
     }
 
     fn schema(&self) -> Option<&Schema> {

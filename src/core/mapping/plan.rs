@@ -15,7 +15,7 @@ use embergrid_types::{Error, KeyKind, Result, nearest, shown_name};
 
 use super::{
     FieldWatch, Input, Mapping, Part, Stream, Target,
-    origin::{Formula, Operand, Origin, Place},
+    extractor::{Extractor, Formula, Operand, Place},
     watch::Watched,
 };
 use crate::partition::MapView;
@@ -48,7 +48,7 @@ impl Mapping {
         check_columns(spec, map, key_name)?;
 
         let mut planner = Planner { spec, inputs: Vec::new() };
-        let mut key = planner.origin(key_name, true)?;
+        let mut key = planner.extractor(key_name, true)?;
         check_key(&key, key_name, map.key_kind)?;
 
         // A source writes the same columns as a client. The grid generates the others, such as scores.
@@ -64,11 +64,11 @@ impl Mapping {
 
         // The key and the affinity identify the row, so their expressions must not do without any of their
         // parts.
-        if let Origin::Formula(formula) = &mut key {
+        if let Extractor::Formula(formula) = &mut key {
             formula.is_key = true;
         }
         if let Some(affinity) = map.schema().and_then(|schema| schema.affinity())
-            && let Some(Origin::Formula(formula)) = &mut columns[affinity]
+            && let Some(Extractor::Formula(formula)) = &mut columns[affinity]
         {
             formula.is_key = true;
         }
@@ -78,8 +78,8 @@ impl Mapping {
 
         let mut computed_times = Vec::new();
         let mut labels = Vec::new();
-        for (index, (column, origin)) in written.iter().zip(&columns).enumerate() {
-            if column.kind == Kind::Timestamp && matches!(origin, Some(Origin::Formula(_))) {
+        for (index, (column, extractor)) in written.iter().zip(&columns).enumerate() {
+            if column.kind == Kind::Timestamp && matches!(extractor, Some(Extractor::Formula(_))) {
                 computed_times.push(index);
             }
             if is_label(map, &column.name) {
@@ -134,20 +134,20 @@ impl Mapping {
 
         let is_put = self.is_put();
         let Some(schema) = map.schema() else { return };
-        for (index, (column, origin)) in schema.columns().iter().zip(&mut self.columns).enumerate() {
-            let Some(origin) = origin else { continue };
+        for (index, (column, extractor)) in schema.columns().iter().zip(&mut self.columns).enumerate() {
+            let Some(extractor) = extractor else { continue };
 
             // A record is refused if it lacks the field of a required column, unless an expression hides
             // that.
             let is_required = !column.nullable && (is_put || column.is_affinity);
-            if is_required && origin.formula().is_none() {
+            if is_required && extractor.formula().is_none() {
                 continue;
             }
 
             // Labels become known later, so it is normal that the newest rows have none.
             let may_stop = is_put && is_label(map, &column.name);
             let is_expected = self.is_expected[index];
-            for operand in origin.operands_mut() {
+            for operand in extractor.operands_mut() {
                 let field =
                     Watched { name: operand.name.clone(), column: Some(index), is_expected, may_stop };
                 operand.gaps = Some(watch.add(field));
@@ -164,7 +164,7 @@ struct Planner<'a> {
 
 impl Planner<'_> {
     /// Compiles the provenance of a column. `None` if the spec has a `set` that leaves the column out.
-    fn column(&mut self, column: &Column, is_model_input: bool) -> Result<Option<Origin>> {
+    fn column(&mut self, column: &Column, is_model_input: bool) -> Result<Option<Extractor>> {
         // The affinity is part of the row's key, so it is read whatever `set` says.
         let is_named = column.is_affinity || self.is_set(&column.name);
         if self.spec.set.is_some() && !is_named {
@@ -173,7 +173,7 @@ impl Planner<'_> {
 
         let is_required =
             is_named || is_model_input || (self.spec.write == WriteMode::Put && !column.nullable);
-        self.origin(&column.name, is_required).map(Some)
+        self.extractor(&column.name, is_required).map(Some)
     }
 
     /// Whether the spec's `set` lists this column.
@@ -190,16 +190,16 @@ impl Planner<'_> {
 
     /// Compiles the entry of `columns` for the column or the key `name`. Without an entry, that reads the
     /// field of its own name, and `is_required` says whether the field must exist.
-    fn origin(&mut self, name: &str, is_required: bool) -> Result<Origin> {
+    fn extractor(&mut self, name: &str, is_required: bool) -> Result<Extractor> {
         let Some(text) = self.spec.columns.get(name) else {
-            return Ok(Origin::Path(self.operand(&FieldPath::named(name), is_required)));
+            return Ok(Extractor::Path(self.operand(&FieldPath::named(name), is_required)));
         };
 
         let expr = RecordExpr::parse(text)?;
         Ok(match expr.as_field() {
             // A field that the spec names is always required.
-            Some(path) => Origin::Path(self.operand(path, true)),
-            None => Origin::Formula(Box::new(self.formula(expr))),
+            Some(path) => Extractor::Path(self.operand(path, true)),
+            None => Extractor::Formula(Box::new(self.formula(expr))),
         })
     }
 
@@ -284,7 +284,7 @@ fn is_label(map: &Map, column: &str) -> bool {
 }
 
 /// Refuses a key that cannot work for any record.
-fn check_key(key: &Origin, name: &str, kind: Option<KeyKind>) -> Result<()> {
+fn check_key(key: &Extractor, name: &str, kind: Option<KeyKind>) -> Result<()> {
     if key.operands().is_empty() {
         return Err(Error::invalid(format!(
             "the key `{name}` is a constant, so all records would share one row"
@@ -292,7 +292,7 @@ fn check_key(key: &Origin, name: &str, kind: Option<KeyKind>) -> Result<()> {
         .hint("write the name of a field without single quotes"));
     }
 
-    if kind == Some(KeyKind::I64) && matches!(key, Origin::Path(operand) if operand.part() == Part::Id) {
+    if kind == Some(KeyKind::I64) && matches!(key, Extractor::Path(operand) if operand.part() == Part::Id) {
         return Err(Error::invalid(format!("`@id` is text, and the key `{name}` is of type i64"))
             .hint("take the key from a field, or use a map with keys of type str"));
     }

@@ -29,9 +29,9 @@ static SPELLINGS: LazyLock<Vec<RecordExpr>> = LazyLock::new(|| {
 });
 
 /// Adds a suggested expression to the `error` with which `column` has refused `field`, if that is a timestamp
-/// column. `origin` is the path or the expression that gave the value, and takes the place of `FIELD`.
+/// column. `extractor` is the path or the expression that gave the value, and takes the place of `FIELD`.
 #[cold]
-pub(super) fn with_time_hint(mut error: Error, column: &Column, origin: &str, field: &Field<'_>) -> Error {
+pub(super) fn with_time_hint(mut error: Error, column: &Column, extractor: &str, field: &Field<'_>) -> Error {
     if column.kind != Kind::Timestamp {
         return error;
     }
@@ -57,7 +57,7 @@ pub(super) fn with_time_hint(mut error: Error, column: &Column, origin: &str, fi
             ("with its own format and zone in", "strptime(FIELD, '%m/%d/%Y %I:%M %p') AT TIME ZONE 'UTC'")
         }
     };
-    let expression = expression.replace("FIELD", origin);
+    let expression = expression.replace("FIELD", extractor);
     error.hint(format!("convert it in the source, {how} `columns.{} = {expression:?}`", column.name))
 }
 

@@ -17,7 +17,7 @@
 use embergrid_catalog::DeleteEffect;
 use embergrid_types::Result;
 
-use super::{Decoded, Fields, Mapping, Metadata, Old, Part, Writes, change::KeyFields, origin::Record};
+use super::{Decoded, Fields, Mapping, Metadata, Old, Part, Writes, change::KeyFields, extractor::Record};
 use crate::partition::ReplacementKind;
 
 impl Mapping {

@@ -21,8 +21,9 @@ use embergrid_base::row::{
 use embergrid_types::{Error, Key, KeyKind, Result, shown_name};
 
 use super::{
-    Decoded, Field, Fields, Mapping, Metadata, Stream, Target, hive,
-    origin::{Basis, Formula, Operand, Origin, Record, Role},
+    Decoded, Field, Fields, Mapping, Metadata, Stream, Target,
+    extractor::{Basis, Extractor, Formula, Operand, Record, Role},
+    hive,
     time_hint::with_time_hint,
     watch::{Presence, naming_hint},
 };
@@ -74,8 +75,8 @@ impl Mapping {
         // Convert only the affinity and the time, by packing them into a row.
         let mut builder = Builder::new(schema);
         for index in schema.affinity().into_iter().chain([time_column]) {
-            let origin = self.columns.get(index)?.as_ref()?;
-            record.set(&mut builder, index, origin).ok()?;
+            let extractor = self.columns.get(index)?.as_ref()?;
+            record.set(&mut builder, index, extractor).ok()?;
         }
         let row = builder.finish_partial().ok()?;
         let row = RowRef::trusted(schema, &row).ok()?;
@@ -105,10 +106,10 @@ impl<'a> Record<'a> {
         let mut key = self.key()?;
         if let Some(schema) = self.mapping.schema()
             && let Some(affinity) = schema.affinity()
-            && let Some(origin) = &self.mapping.columns[affinity]
+            && let Some(extractor) = &self.mapping.columns[affinity]
         {
             let mut builder = Builder::new(schema);
-            self.set(&mut builder, affinity, origin)?;
+            self.set(&mut builder, affinity, extractor)?;
             let row = builder.finish_partial()?;
             key = with_affinity(key, RowRef::trusted(schema, &row)?)?;
         }
@@ -129,14 +130,14 @@ impl<'a> Record<'a> {
         let mut builder = Builder::new(schema);
         let mut unchanged = Vec::new();
         let mut has_label = false;
-        for (index, origin) in self.origins() {
+        for (index, extractor) in self.extractors() {
             // The other columns are not even read, because they need not be valid outside of `where`.
             if !mapping.labels.contains(&index) {
                 unchanged.push(index as u16);
                 continue;
             }
 
-            let is_stated = match self.set(&mut builder, index, origin)? {
+            let is_stated = match self.set(&mut builder, index, extractor)? {
                 Basis::Given => true,
                 Basis::Unchanged => false,
                 Basis::Default(lacked) | Basis::Absent(lacked) => self.is_stated_by_absence(index, lacked),
@@ -177,8 +178,8 @@ impl<'a> Record<'a> {
         let mut builder = Builder::new(schema);
         let mut absent = Vec::new();
         let mut unchanged = Vec::new();
-        for (index, origin) in self.origins() {
-            match self.set(&mut builder, index, origin)? {
+        for (index, extractor) in self.extractors() {
+            match self.set(&mut builder, index, extractor)? {
                 Basis::Given => {}
                 Basis::Unchanged => unchanged.push(index as u16),
                 basis @ (Basis::Default(lacked) | Basis::Absent(lacked)) => {
@@ -227,7 +228,7 @@ impl<'a> Record<'a> {
         };
 
         // That error names only the column, which is enough if the column reads the field of its own name.
-        let formula = self.mapping.columns[index].as_ref().and_then(Origin::formula);
+        let formula = self.mapping.columns[index].as_ref().and_then(Extractor::formula);
         let reads_own_name = formula.is_none() && *lacked.name == *column.name;
         if checked.is_ok() || reads_own_name {
             return checked;
@@ -250,8 +251,8 @@ impl<'a> Record<'a> {
 
         let mut builder = Builder::new(patcher.schema());
         let mut assigned = Vec::new();
-        for (index, origin) in self.origins() {
-            match self.set(&mut builder, index, origin)? {
+        for (index, extractor) in self.extractors() {
+            match self.set(&mut builder, index, extractor)? {
                 Basis::Given => assigned.push(index),
                 // The affinity is not stored by an update, but finds the row, so it takes its default.
                 Basis::Default(_) if schema.affinity() == Some(index) => assigned.push(index),
@@ -270,8 +271,12 @@ impl<'a> Record<'a> {
     }
 
     /// The index and the provenance of each column that the source writes.
-    fn origins(&self) -> impl Iterator<Item = (usize, &'a Origin)> {
-        self.mapping.columns.iter().enumerate().filter_map(|(index, origin)| Some((index, origin.as_ref()?)))
+    fn extractors(&self) -> impl Iterator<Item = (usize, &'a Extractor)> {
+        self.mapping
+            .columns
+            .iter()
+            .enumerate()
+            .filter_map(|(index, extractor)| Some((index, extractor.as_ref()?)))
     }
 
     /// Whether the partition has to know that the record lacks a field of the column at `index`. It may then
@@ -319,7 +324,7 @@ impl<'a> Record<'a> {
     pub(super) fn key(&self) -> Result<Key> {
         let Mapping { key, key_name, key_kind, .. } = self.mapping;
         match key {
-            Origin::Path(operand) => {
+            Extractor::Path(operand) => {
                 let wants_bytes = *key_kind == Some(KeyKind::Bytes);
                 let Some(field) = self.get(operand, wants_bytes)? else {
                     return Err(missing_key(key_name, operand));
@@ -328,7 +333,7 @@ impl<'a> Record<'a> {
                     .into_key(*key_kind)
                     .map_err(|error| error.within(format_args!("field `{}`", operand.name)))
             }
-            Origin::Formula(formula) => {
+            Extractor::Formula(formula) => {
                 let key = self.evaluate(formula, |field, basis| match basis {
                     Basis::Absent(lacked) => Err(missing_key(key_name, lacked)),
                     _ => field.into_key(*key_kind),
@@ -340,10 +345,10 @@ impl<'a> Record<'a> {
 
     /// Sets the column at `index` from the record, unless its value is absent or unchanged.
     #[inline]
-    fn set(&self, builder: &mut Builder<'_>, index: usize, origin: &'a Origin) -> Result<Basis<'a>> {
-        let operand = match origin {
-            Origin::Path(operand) => operand,
-            Origin::Formula(formula) => return self.set_from_formula(builder, index, formula),
+    fn set(&self, builder: &mut Builder<'_>, index: usize, extractor: &'a Extractor) -> Result<Basis<'a>> {
+        let operand = match extractor {
+            Extractor::Path(operand) => operand,
+            Extractor::Formula(formula) => return self.set_from_formula(builder, index, formula),
         };
 
         let column = &builder.schema().columns()[index];

@@ -72,7 +72,7 @@ pub use limits::{KeyAdmission, KeyLimit, Limits};
 pub use lookup_memory::{LookupMemory, MemoryPermit};
 pub use messages::{
     amendment::{Amendment, Rebase},
-    barrier::{Barrier, Mark},
+    barrier::{Barrier, BarrierPosition},
     effect::{Difference, Effect, FillKind, ReasonsTask, ScoreTask},
     exchange::{Announcement, Delivery, Exchange, OutboxEvent, Read, ReadId},
     frame::{Body, Frame, Standing, Verdict},
@@ -102,7 +102,7 @@ pub(crate) use replica::{
     packed::Packer,
     window_states::{created, entity_of},
 };
-pub use request::{Op, Origin, Outcome, PutMode, Request, Ttl};
+pub use request::{Op, Outcome, PutMode, ReplyTo, Request, Ttl};
 pub(crate) use scores::{
     backfilled::{ReplayMode, with_features},
     kept::{is_blank, is_settled},

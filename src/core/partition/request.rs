@@ -10,7 +10,7 @@ use bytes::Bytes;
 use embergrid_base::row::Patch;
 use embergrid_catalog::Invocation;
 use embergrid_definitions::expr::Update;
-use embergrid_types::{Fingerprint, Key, MapId, Precedence, RequestId, RowVersion, Timestamp, Turn};
+use embergrid_types::{BatchRank, Fingerprint, Key, MapId, Precedence, RequestId, RowVersion, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::store::Record;
@@ -19,7 +19,7 @@ use crate::store::Record;
 #[derive(Clone, Debug)]
 pub struct Request {
     /// The reply address.
-    pub origin: Origin,
+    pub reply_to: ReplyTo,
     /// Identifies the request across retries; without it, a retry is another request.
     pub id: Option<RequestId>,
     /// The session's watermark: it has the answers to all requests below this number, and will not repeat
@@ -39,14 +39,14 @@ pub struct Request {
     pub precedence: Precedence,
     /// The row's ranks among the rows of its batch that share a window state with it. Rows with higher ranks
     /// wait until the request has either used or skipped each of these (rule 93).
-    pub turns: Vec<Turn>,
+    pub ranks: Vec<BatchRank>,
 }
 
 impl Request {
     /// The request for one row of a source or a job. It has no id and no deadline.
-    pub(super) fn internal(origin: Origin, map: MapId, key: Key, op: Op) -> Box<Self> {
+    pub(super) fn internal(reply_to: ReplyTo, map: MapId, key: Key, op: Op) -> Box<Self> {
         Box::new(Request {
-            origin,
+            reply_to,
             id: None,
             acknowledged_below: 0,
             fingerprint: Fingerprint::default(),
@@ -55,7 +55,7 @@ impl Request {
             op,
             deadline_us: None,
             precedence: Precedence::default(),
-            turns: Vec::new(),
+            ranks: Vec::new(),
         })
     }
 
@@ -67,7 +67,7 @@ impl Request {
 
 /// A reply address, which identifies the recipient of a reply. It is opaque to the core.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Origin {
+pub struct ReplyTo {
     /// A connection of the node.
     pub connection: u32,
     /// The connection's own number for the request.

@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, btree_map::Entry};
 
 use embergrid_base::row::{Scalar, tuple};
-use embergrid_definitions::expr::{Aggregate, AggregateFunction, Grouping, Source};
+use embergrid_definitions::expr::{Aggregate, AggregateFunction, Grouping, RowInput};
 use embergrid_types::Result;
 use hashbrown::HashTable;
 use serde::{Deserialize, Serialize};
@@ -73,7 +73,7 @@ impl PartialGroups {
     }
 
     /// Adds a row to its group.
-    pub(super) fn add(&mut self, grouping: &Grouping, row: &Source<'_>) -> Result<()> {
+    pub(super) fn add(&mut self, grouping: &Grouping, row: &RowInput<'_>) -> Result<()> {
         self.key.clear();
         for expr in &grouping.keys {
             with_normalized(expr, row, |value| tuple::push(&mut self.key, value))?;
@@ -123,7 +123,7 @@ fn add_in_order(
     accumulator: &mut Accumulator,
     aggregate: &Aggregate,
     value: Scalar<'_>,
-    row: &Source<'_>,
+    row: &RowInput<'_>,
     sort_key: &mut Vec<u8>,
 ) -> Result<()> {
     if value == Scalar::Null {

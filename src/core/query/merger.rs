@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use embergrid_base::row::tuple;
-use embergrid_definitions::expr::{Source, StepBudget, TURN_STEPS};
+use embergrid_definitions::expr::{RowInput, SLICE_STEPS, StepBudget};
 use embergrid_types::Result;
 
 use super::{Batch, Partial, Plan, groups::MergedGroups, sorter::Sorter};
@@ -116,25 +116,25 @@ impl Merger {
         let select = self.plan.select();
         let Some(grouping) = &select.grouping else { return Ok(()) };
 
-        let turn = StepBudget::new(TURN_STEPS);
-        while !turn.is_exhausted()
+        let slice = StepBudget::new(SLICE_STEPS);
+        while !slice.is_exhausted()
             && let Some(group) = self.groups.pop()
         {
             // The work of finishing a group grows with its size, as for the values of a median.
-            turn.spend(group.bytes() as u64);
+            slice.spend(group.bytes() as u64);
             let finished = group.finish(grouping)?;
             let values = tuple::values(&finished)?;
 
             let steps = StepBudget::for_row();
-            let source = Source::group(&values, &steps);
+            let row_input = RowInput::group(&values, &steps);
             let is_selected = match &grouping.having {
-                Some(having) => having.matches(&source)?,
+                Some(having) => having.matches(&row_input)?,
                 None => true,
             };
             if is_selected {
-                self.sorted.add(select, &source)?;
+                self.sorted.add(select, &row_input)?;
             }
-            turn.spend(steps.spent());
+            slice.spend(steps.spent());
         }
         Ok(())
     }

@@ -15,7 +15,7 @@ use std::{collections::VecDeque, sync::Arc};
 use embergrid_base::row::Schema;
 use embergrid_catalog::Map;
 use embergrid_definitions::expr::{
-    Attachment, Expr, ParsedSelect, Scope, Select, SelectContext, Source, Staged, StepBudget, Value,
+    Attachment, Expr, ParsedSelect, RowInput, Scope, Select, SelectContext, Staged, StepBudget, Value,
 };
 use embergrid_types::{Error, KeyRef, Result};
 use serde::{Deserialize, Serialize};
@@ -214,7 +214,7 @@ impl Plan {
     /// The only partial result of a `SELECT` without `FROM`, which reads one row without columns.
     pub(super) fn without_map(&self) -> Result<Partial> {
         let steps = StepBudget::for_row();
-        let row = Source::plain(&[], KeyRef::I64(0), &steps);
+        let row = RowInput::plain(&[], KeyRef::I64(0), &steps);
 
         let mut partial = Partial::default();
         self.filter_and_accept(&mut partial, &row)?;
@@ -229,7 +229,7 @@ impl Plan {
         record: &Record,
         predictions: &[Value<'static>],
         steps: &StepBudget,
-        read: impl FnOnce(&Source<'_>) -> Result<T>,
+        read: impl FnOnce(&RowInput<'_>) -> Result<T>,
     ) -> Result<T> {
         steps.spend(READ_STEPS);
         let key = KeyRef::from_packed(record.key())?;
@@ -257,7 +257,7 @@ impl Plan {
 
     /// Whether a row satisfies `WHERE`.
     #[inline]
-    fn filter(&self, row: &Source<'_>) -> Result<bool> {
+    fn filter(&self, row: &RowInput<'_>) -> Result<bool> {
         match &self.select.filter {
             Some(filter) => filter.matches(row),
             None => Ok(true),
@@ -265,12 +265,12 @@ impl Plan {
     }
 
     #[inline]
-    fn filter_and_accept(&self, partial: &mut Partial, row: &Source<'_>) -> Result<()> {
+    fn filter_and_accept(&self, partial: &mut Partial, row: &RowInput<'_>) -> Result<()> {
         if self.filter(row)? { self.accept(partial, row) } else { Ok(()) }
     }
 
     /// Adds a row that satisfies `WHERE` to the part of `partial` that this query fills.
-    fn accept(&self, partial: &mut Partial, row: &Source<'_>) -> Result<()> {
+    fn accept(&self, partial: &mut Partial, row: &RowInput<'_>) -> Result<()> {
         let select = &*self.select;
         if let Some(grouping) = &select.grouping {
             return partial.groups.add(grouping, row);

@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 
-use embergrid_definitions::expr::{Direction, Select, Source, Value};
+use embergrid_definitions::expr::{Direction, RowInput, Select, Value};
 use embergrid_types::Result;
 use serde::{Deserialize, Serialize};
 
@@ -48,18 +48,18 @@ impl Sorter {
     }
 
     /// Adds a row or a group.
-    pub(super) fn add(&mut self, select: &Select, source: &Source<'_>) -> Result<()> {
+    pub(super) fn add(&mut self, select: &Select, row_input: &RowInput<'_>) -> Result<()> {
         let key = &mut self.key;
         key.clear();
         for (expr, direction) in &select.order {
-            with_normalized(expr, source, |value| push_key(key, Value::from(value), *direction))?;
+            with_normalized(expr, row_input, |value| push_key(key, Value::from(value), *direction))?;
         }
 
         // `DISTINCT` together with `GROUP BY` is applied here. With all columns in the key, equal rows have
         // equal keys.
         if select.has_distinct_groups {
             for (_, expr) in &select.outputs {
-                with_normalized(expr, source, |value| push_key(key, Value::from(value), ASCENDING))?;
+                with_normalized(expr, row_input, |value| push_key(key, Value::from(value), ASCENDING))?;
             }
         }
 
@@ -75,10 +75,10 @@ impl Sorter {
         let is_duplicate = select.has_distinct_groups
             && self.rows.range(&probe..).next().is_some_and(|((next, _), _)| *next == probe.0);
         if !is_duplicate {
-            let row = project(select, source)?;
+            let row = project(select, row_input)?;
             self.insert(probe.0, row.into(), limit);
         }
-        source.steps().spend(INSERT_STEPS);
+        row_input.steps().spend(INSERT_STEPS);
         Ok(())
     }
 

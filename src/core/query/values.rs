@@ -5,7 +5,7 @@
 //! memory that one row can add.
 
 use embergrid_base::row::{Kind, MAX_ROW_BYTES, Scalar, tuple};
-use embergrid_definitions::expr::{Expr, Select, Source};
+use embergrid_definitions::expr::{Expr, RowInput, Select};
 use embergrid_types::{Error, Result};
 
 /// The longest row of a result, in bytes.
@@ -16,16 +16,16 @@ pub const MAX_RESULT_ROW_BYTES: usize = 2 * MAX_ROW_BYTES;
 #[inline(always)]
 pub(super) fn with_normalized<T>(
     expr: &Expr,
-    source: &Source<'_>,
+    row_input: &RowInput<'_>,
     take: impl FnOnce(Scalar<'_>) -> T,
 ) -> Result<T> {
-    expr.with_scalar(source, |value| {
+    expr.with_scalar(row_input, |value| {
         let bytes = match value {
             Scalar::Str(text) => text.len(),
             Scalar::Bytes(bytes) => bytes.len(),
             _ => 0,
         };
-        source.steps().spend(bytes as u64);
+        row_input.steps().spend(bytes as u64);
 
         let normalized = match value {
             Scalar::F64(number) if number.is_nan() => Scalar::Null,
@@ -38,11 +38,11 @@ pub(super) fn with_normalized<T>(
 }
 
 /// Evaluates the select list, and returns the row of the result as a tuple.
-pub(super) fn project(select: &Select, source: &Source<'_>) -> Result<Vec<u8>> {
+pub(super) fn project(select: &Select, row_input: &RowInput<'_>) -> Result<Vec<u8>> {
     // A number takes nine bytes, so a row of numbers fits without growing.
     let mut row = Vec::with_capacity(12 * select.outputs.len());
     for (column, expr) in &select.outputs {
-        expr.with_scalar(source, |value| match (column.kind, value) {
+        expr.with_scalar(row_input, |value| match (column.kind, value) {
             // Expressions compute with 64 bits, but an `f32` column is returned in its own type.
             (Kind::F32, Scalar::F64(number)) => tuple::push(&mut row, Scalar::F32(number as f32)),
             (_, value) => tuple::push(&mut row, value),
@@ -56,6 +56,6 @@ pub(super) fn project(select: &Select, source: &Source<'_>) -> Result<Vec<u8>> {
         }
     }
 
-    source.steps().spend(row.len() as u64);
+    row_input.steps().spend(row.len() as u64);
     Ok(row)
 }

@@ -84,7 +84,7 @@ struct Entry {
 }
 
 /// The result of a search for a key.
-enum Lookup {
+enum StoredRow {
     /// The key has the entry at the position `at`.
     Found { at: u64, row: Option<RowId>, removal: Removal },
     /// The key has no entry. `link` is the position of the child pointer that would lead to it, or `None` if
@@ -109,12 +109,12 @@ impl<B: Buffer> Deletes<B> {
     /// in the map.
     pub(super) fn vacate(&mut self, key: &Key, old: RowId, cause: Option<Cause>) -> io::Result<bool> {
         match (self.find(key)?, cause) {
-            (Lookup::Found { row: Some(row), .. }, _) if row != old => return Ok(false),
-            (Lookup::Found { at: position, .. }, Some(cause)) => {
+            (StoredRow::Found { row: Some(row), .. }, _) if row != old => return Ok(false),
+            (StoredRow::Found { at: position, .. }, Some(cause)) => {
                 self.set_row(position, None)?;
                 self.set_removal(position, cause.removal)?;
             }
-            (Lookup::Vacant { link }, Some(cause)) => self.add(link, key, None, cause)?,
+            (StoredRow::Vacant { link }, Some(cause)) => self.add(link, key, None, cause)?,
             (_, None) => {}
         }
         Ok(true)
@@ -123,7 +123,7 @@ impl<B: Buffer> Deletes<B> {
     /// The removal that is held for a key, if any.
     pub(super) fn held(&self, key: &Key) -> io::Result<Option<Removal>> {
         match self.find(key)? {
-            Lookup::Found { row: None, removal, .. } => Ok(Some(removal)),
+            StoredRow::Found { row: None, removal, .. } => Ok(Some(removal)),
             _ => Ok(None),
         }
     }
@@ -134,11 +134,11 @@ impl<B: Buffer> Deletes<B> {
     /// of the row that had the key before then leaves it alone.
     pub(super) fn cancel(&mut self, key: &Key, new: RowId, change: Option<u64>) -> io::Result<()> {
         match (self.find(key)?, change) {
-            (Lookup::Found { at: position, .. }, _) => self.set_row(position, Some(new)),
-            (Lookup::Vacant { link }, Some(change)) => {
+            (StoredRow::Found { at: position, .. }, _) => self.set_row(position, Some(new)),
+            (StoredRow::Vacant { link }, Some(change)) => {
                 self.add(link, key, Some(new), Cause { change, removal: Removal::Delete })
             }
-            (Lookup::Vacant { .. }, None) => Ok(()),
+            (StoredRow::Vacant { .. }, None) => Ok(()),
         }
     }
 
@@ -160,9 +160,9 @@ impl<B: Buffer> Deletes<B> {
         Ok(Some((entry.cause, self.key(position, &entry)?)))
     }
 
-    fn find(&self, key: &Key) -> io::Result<Lookup> {
+    fn find(&self, key: &Key) -> io::Result<StoredRow> {
         if self.entries.end() == 0 {
-            return Ok(Lookup::Vacant { link: None });
+            return Ok(StoredRow::Vacant { link: None });
         }
 
         let hash = xxh3_64(key.packed());
@@ -171,13 +171,13 @@ impl<B: Buffer> Deletes<B> {
         loop {
             let entry = self.entry(position)?;
             if entry.hash == hash && self.key(position, &entry)? == *key {
-                return Ok(Lookup::Found { at: position, row: entry.row, removal: entry.cause.removal });
+                return Ok(StoredRow::Found { at: position, row: entry.row, removal: entry.cause.removal });
             }
 
             let branch = unused_bits % FANOUT;
             let child = entry.children[branch];
             if child == 0 {
-                return Ok(Lookup::Vacant { link: Some(position + 8 * branch as u64) });
+                return Ok(StoredRow::Vacant { link: Some(position + 8 * branch as u64) });
             }
             position = child;
             unused_bits /= FANOUT;

@@ -35,7 +35,7 @@ pub enum PurgeProgress {
     /// No file has data from before the purge.
     Done,
     /// Some files have yet to be replaced or deleted.
-    Pending,
+    Running,
     /// The purge is unfinished, and a snapshot does not fit on the disk.
     LacksSpace,
     /// The purge is unfinished, and the files of a damaged partition are kept for its repair (rule 45).
@@ -52,7 +52,7 @@ impl Storage {
         if self.log.lock().lacks_space {
             return PurgeProgress::LacksSpace;
         }
-        if self.manifest.lock().held.is_empty() { PurgeProgress::Pending } else { PurgeProgress::Damaged }
+        if self.manifest.lock().held.is_empty() { PurgeProgress::Running } else { PurgeProgress::Damaged }
     }
 
     /// Whether no data from before a purge is on the disk, or about to be written to it.

@@ -18,7 +18,7 @@ use smallvec::SmallVec;
 use super::{
     Record,
     lineage::{self, Lineage, PackedLineage},
-    record::{BY_JOB, EXPIRES, LINEAGE, MARK_AT, VERSION_BYTES, read_head},
+    record::{BY_JOB, EXPIRES, LINEAGE, TAG_AT, VERSION_BYTES, read_head},
 };
 
 /// The error for bytes that are not a record in canonical form.
@@ -51,9 +51,9 @@ pub(super) fn check(bytes: &[u8]) -> Result<(), Malformed> {
         return Err(Malformed);
     }
 
-    // Numbers have their minimal length. The version is at `MARK_AT` if the head is long but has no source
+    // Numbers have their minimal length. The version is at `TAG_AT` if the head is long but has no source
     // tag, and only a key of over 255 bytes needs that. The highest byte of a version is not a leading zero.
-    let is_head_shortest = version_offset != MARK_AT || key_len > usize::from(u8::MAX);
+    let is_head_shortest = version_offset != TAG_AT || key_len > usize::from(u8::MAX);
     let is_version_shortest = version.len() == 1 || version.last() != Some(&0);
     if !is_head_shortest || !is_version_shortest {
         return Err(Malformed);
@@ -121,7 +121,7 @@ mod tests {
     use smallvec::smallvec;
 
     use super::*;
-    use crate::store::{Parts, SourceMark};
+    use crate::store::{Parts, SourceTag};
 
     /// A record with everything that one can have.
     fn full(key: &[u8]) -> Record {
@@ -136,7 +136,7 @@ mod tests {
             row_version: RowVersion(0x1_0203),
             expires_at: Some(Timestamp(-1)),
             unscored: true,
-            source_mark: job.map(|_| SourceMark::unpack([7; SourceMark::BYTES])),
+            source_tag: job.map(|_| SourceTag::unpack([7; SourceTag::BYTES])),
             lineage: smallvec![kept, Lineage::refused(BindingId(2), "no")],
         })
     }

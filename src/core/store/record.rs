@@ -8,7 +8,7 @@
 //! flags (1)         bits 0..=2: the size of the row version, less one
 //!                   bits 3..=7: UNSCORED, EXPIRES, LINEAGE, LONG_HEAD, BY_JOB
 //! key length        1 byte, or 2 with LONG_HEAD, whose highest bit is MARKED
-//! source tag (8)    only with MARKED: see `SourceMark`
+//! source tag (8)    only with MARKED: see `SourceTag`
 //! row version       1 to 8 bytes
 //! key               packed
 //! value             a packed row, or opaque bytes
@@ -33,7 +33,7 @@ use embergrid_types::{BindingId, Error, JobId, KeyRef, RowVersion, Timestamp};
 use smallvec::SmallVec;
 
 use super::{
-    RecordRef, SourceMark,
+    RecordRef, SourceTag,
     counted::CountedBytes,
     lineage::{self, Lineage, MAX_LINEAGE, PackedLineage},
     packed::Malformed,
@@ -55,7 +55,7 @@ pub(super) const BY_JOB: u8 = 0b1000_0000;
 /// nothing for it.
 const MARKED: u8 = 0b1000_0000;
 /// The offset of the source tag, which is the size of a long head.
-pub(super) const MARK_AT: usize = 3;
+pub(super) const TAG_AT: usize = 3;
 
 /// Returns the length of the key and the offset of the row version, from the first three bytes of a record.
 #[inline(always)]
@@ -64,9 +64,9 @@ pub(super) fn read_head([flags, low, high]: [u8; 3]) -> (usize, usize) {
         return (low.into(), 2);
     }
 
-    let mark_bytes = if high & MARKED == 0 { 0 } else { SourceMark::BYTES };
+    let tag_bytes = if high & MARKED == 0 { 0 } else { SourceTag::BYTES };
     let key_len = u16::from_le_bytes([low, high & !MARKED]);
-    (key_len.into(), MARK_AT + mark_bytes)
+    (key_len.into(), TAG_AT + tag_bytes)
 }
 
 /// The content of a record in unpacked form. To change a row, take its [parts](Record::parts), edit them, and
@@ -84,7 +84,7 @@ pub struct Parts<'a> {
     /// Whether a score is missing and will be computed later.
     pub unscored: bool,
     /// The tag of the source connector that has written the row, if it leaves one.
-    pub source_mark: Option<SourceMark>,
+    pub source_tag: Option<SourceTag>,
     /// The provenance of each binding's score in the row. A record keeps at most [`MAX_LINEAGE`].
     pub lineage: SmallVec<[Lineage<'a>; 2]>,
 }
@@ -98,7 +98,7 @@ impl<'a> Parts<'a> {
             row_version: RowVersion(0),
             expires_at: None,
             unscored: false,
-            source_mark: None,
+            source_tag: None,
             lineage: SmallVec::new(),
         }
     }
@@ -143,20 +143,20 @@ impl Record {
 
         // The second byte of the key length is stored only if it is not 0.
         let [low, high] = (parts.key.len() as u16).to_le_bytes();
-        let high = if parts.source_mark.is_some() { high | MARKED } else { high };
+        let high = if parts.source_tag.is_some() { high | MARKED } else { high };
         let mut version_offset = 2;
         if high != 0 {
             flags |= LONG_HEAD;
-            version_offset = MARK_AT;
+            version_offset = TAG_AT;
         }
 
         // Assemble all that precedes the key. Each field is copied at its full size: the version overwrites
         // an unused `high`, and its own leading zeros are cut off at the end.
-        let mut head = [0; MARK_AT + SourceMark::BYTES + 8];
-        head[..MARK_AT].copy_from_slice(&[flags, low, high]);
-        if let Some(mark) = parts.source_mark {
-            version_offset = MARK_AT + SourceMark::BYTES;
-            head[MARK_AT..version_offset].copy_from_slice(&mark.pack());
+        let mut head = [0; TAG_AT + SourceTag::BYTES + 8];
+        head[..TAG_AT].copy_from_slice(&[flags, low, high]);
+        if let Some(source_tag) = parts.source_tag {
+            version_offset = TAG_AT + SourceTag::BYTES;
+            head[TAG_AT..version_offset].copy_from_slice(&source_tag.pack());
         }
         head[version_offset..][..8].copy_from_slice(&version);
         let head = &head[..version_offset + version_len];
@@ -240,10 +240,10 @@ impl Record {
 
     /// The tag of the source connector that has written the row, if it has left one.
     #[inline]
-    pub(crate) fn source_mark(&self) -> Option<SourceMark> {
+    pub(crate) fn source_tag(&self) -> Option<SourceTag> {
         // Without a tag, this range is empty or invalid.
-        let packed = self.bytes().get(MARK_AT..self.layout().version)?;
-        packed.try_into().ok().map(SourceMark::unpack)
+        let packed = self.bytes().get(TAG_AT..self.layout().version)?;
+        packed.try_into().ok().map(SourceTag::unpack)
     }
 
     /// Whether a binding has yet to store reasons in the row: the features that have moved its score most.
@@ -291,7 +291,7 @@ impl Record {
             row_version: self.row_version(),
             expires_at: self.expires_at(),
             unscored: self.unscored(),
-            source_mark: self.source_mark(),
+            source_tag: self.source_tag(),
             lineage: self.lineage().collect(),
         }
     }
@@ -415,7 +415,7 @@ mod tests {
             row_version: RowVersion(0x1_0000),
             expires_at: None,
             unscored: false,
-            source_mark: None,
+            source_tag: None,
             lineage: smallvec![],
         };
         assert_eq!(Record::new(&parts).size(), 3 + 5 + 2 + 3);
@@ -432,7 +432,7 @@ mod tests {
                 row_version: RowVersion(1),
                 expires_at: Some(Timestamp(5)),
                 unscored: false,
-                source_mark: None,
+                source_tag: None,
                 lineage: lineage.collect(),
             })
         };
@@ -461,7 +461,7 @@ mod tests {
             row_version in prop_oneof![any::<u64>(), 0..70_000_u64],
             expires_at in prop::option::of(any::<i64>()),
             unscored: bool,
-            source_mark: Option<[u8; SourceMark::BYTES]>,
+            source_tag: Option<[u8; SourceTag::BYTES]>,
             owed_reasons: Option<u32>,
             is_decisive: bool,
             lineage in prop::collection::vec(
@@ -475,7 +475,7 @@ mod tests {
                 row_version: RowVersion(row_version),
                 expires_at: expires_at.map(Timestamp),
                 unscored,
-                source_mark: source_mark.map(SourceMark::unpack),
+                source_tag: source_tag.map(SourceTag::unpack),
                 lineage: lineage
                     .iter()
                     .map(|(binding, version, job, kept_from, reason)| match *version {
@@ -500,7 +500,7 @@ mod tests {
             }
 
             let read = record.parts();
-            prop_assert_eq!(read.source_mark, parts.source_mark);
+            prop_assert_eq!(read.source_tag, parts.source_tag);
             prop_assert_eq!((read.key, read.value, &read.lineage[..]), (parts.key, parts.value, &parts.lineage[..]));
             prop_assert_eq!((read.row_version, read.expires_at, read.unscored), (parts.row_version, parts.expires_at, unscored));
         }

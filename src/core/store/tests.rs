@@ -14,7 +14,7 @@ fn record(key: &Key, value: &[u8], row_version: u64) -> Record {
         row_version: RowVersion(row_version),
         expires_at: None,
         unscored: false,
-        source_mark: None,
+        source_tag: None,
         lineage: smallvec![],
     })
 }

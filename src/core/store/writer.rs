@@ -267,7 +267,7 @@ impl Writer {
             Some(table) => table,
             // A map has a hidden table for its delivery watermarks and the times of its expired events. A map
             // without rolling features gets that table only with its first record.
-            None if map == map.marks() && self.has(map.owner()) => {
+            None if map == map.delivery_watermarks() && self.has(map.owner()) => {
                 self.create(&[map], false);
                 &self.tables[&map]
             }

@@ -11,8 +11,8 @@ use super::{LogRead, Proposed};
 use crate::{
     feed,
     partition::{
-        Decided, Difference, Dormant, Entry, FillKind, NewLabel, Origin, Outcome, ProcessorTask, ReasonsTask,
-        Request, ScoreTask, Served, WorkReply,
+        Decided, Difference, Dormant, Entry, FillKind, NewLabel, Outcome, ProcessorTask, ReasonsTask,
+        ReplyTo, Request, ScoreTask, Served, WorkReply,
     },
     store::Reader,
 };
@@ -23,12 +23,12 @@ pub enum Effect {
     /// Answer a request.
     Reply {
         /// The recipient of the answer.
-        origin: Origin,
+        reply_to: ReplyTo,
         /// The answer.
         answer: Result<Outcome, Error>,
     },
     /// Answer the batch of a source or a job.
-    WorkReply(Origin, Result<WorkReply, Error>),
+    WorkReply(ReplyTo, Result<WorkReply, Error>),
     /// Compute the reasons for a score. The result must come back as
     /// [`Input::Explained`](super::Input::Explained), even if it is an error.
     Explain(PartitionId, ReasonsTask),

@@ -38,7 +38,7 @@ pub(super) struct Balances {
     /// that a write does not evict its own row.
     debited_from: BTreeMap<usize, Seq>,
     /// The unit that evicts next, round robin.
-    turn: usize,
+    cursor: usize,
     /// A debt is left that the next tick may pay.
     is_due: bool,
     /// The time of the next background eviction; `None` unless a node is full and there are caches.
@@ -143,8 +143,8 @@ impl Worker {
             && futile_attempts < self.units.len()
             && evicted_rows < EVICTED_PER_TICK
         {
-            let unit = self.balances.turn;
-            self.balances.turn = (unit + 1) % self.units.len();
+            let unit = self.balances.cursor;
+            self.balances.cursor = (unit + 1) % self.units.len();
 
             let rows = self.evict(now, unit, effects);
             evicted_rows += rows;

@@ -11,7 +11,7 @@ use crate::{
     binding::Scores,
     feed,
     partition::{
-        Entry, JobBatch, KeyLimit, Origin, ProcessorOutput, Receipt, Request, SourceBatch, Ticket, View,
+        Entry, JobBatch, KeyLimit, ProcessorOutput, Receipt, ReplyTo, Request, SourceBatch, Ticket, View,
     },
 };
 
@@ -25,7 +25,7 @@ pub enum Input {
     /// The result of an [`Effect::Invoke`](super::Effect::Invoke).
     Invoked(PartitionId, Ticket, Result<ProcessorOutput>),
     /// Records that a source has read, and the recipient of the reply.
-    Source(PartitionId, Origin, SourceBatch),
+    Source(PartitionId, ReplyTo, SourceBatch),
     /// The result of an [`Effect::Explain`](super::Effect::Explain): the JSON to store, or a transient
     /// failure.
     Explained(PartitionId, Ticket, Result<String>),

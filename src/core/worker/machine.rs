@@ -33,7 +33,7 @@ use super::{
 };
 use crate::{
     feed, partition,
-    partition::{Account, Core, DiskWrite, Exchange, Limits, Origin, PrefetchStep, Timing, View},
+    partition::{Account, Core, DiskWrite, Exchange, Limits, PrefetchStep, ReplyTo, Timing, View},
     store::PREFETCH_BATCH,
 };
 
@@ -145,16 +145,16 @@ impl Worker {
     pub fn handle(&mut self, now: Now, input: Input, effects: &mut Vec<Effect>) {
         match input {
             Input::Request(partition, request) => {
-                self.ask(now, partition, request.origin, partition::Input::Request(request), effects);
+                self.ask(now, partition, request.reply_to, partition::Input::Request(request), effects);
             }
             Input::Job(partition, batch) => {
-                self.ask(now, partition, batch.origin, partition::Input::Job(batch), effects);
+                self.ask(now, partition, batch.reply_to, partition::Input::Job(batch), effects);
             }
             Input::Invoked(partition, ticket, result) => {
                 self.tell(now, partition, partition::Input::Invoked { ticket, result }, effects);
             }
-            Input::Source(partition, origin, batch) => {
-                self.ask(now, partition, origin, partition::Input::Source(origin, batch), effects);
+            Input::Source(partition, reply_to, batch) => {
+                self.ask(now, partition, reply_to, partition::Input::Source(reply_to, batch), effects);
             }
             Input::Explained(partition, ticket, result) => {
                 self.tell(now, partition, partition::Input::Explained { ticket, result }, effects);
@@ -336,7 +336,7 @@ impl Worker {
         &mut self,
         now: Now,
         partition: PartitionId,
-        origin: Origin,
+        reply_to: ReplyTo,
         input: partition::Input,
         effects: &mut Vec<Effect>,
     ) {
@@ -349,9 +349,9 @@ impl Worker {
 
         let error = self.elsewhere(partition);
         if matches!(input, partition::Input::Request(_)) {
-            effects.push(Effect::Reply { origin, answer: Err(error) });
+            effects.push(Effect::Reply { reply_to, answer: Err(error) });
         } else {
-            effects.push(Effect::WorkReply(origin, Err(error)));
+            effects.push(Effect::WorkReply(reply_to, Err(error)));
         }
     }
 
@@ -476,8 +476,8 @@ impl Worker {
 
         for effect in self.from_core.drain(..) {
             let passed_on = match effect {
-                partition::Effect::Reply { origin, answer } => Effect::Reply { origin, answer },
-                partition::Effect::WorkReply(origin, reply) => Effect::WorkReply(origin, reply),
+                partition::Effect::Reply { reply_to, answer } => Effect::Reply { reply_to, answer },
+                partition::Effect::WorkReply(reply_to, reply) => Effect::WorkReply(reply_to, reply),
                 partition::Effect::Score(task) => Effect::Score(partition, task),
                 partition::Effect::Invoke(task) => Effect::Invoke(partition, task),
                 partition::Effect::Explain(task) => Effect::Explain(partition, task),

@@ -34,14 +34,14 @@ pub struct Sample {
 pub struct MemoryGauge {
     limit: Option<u64>,
     /// The last sample in which all resident memory was in use. Removed rows are counted from there.
-    mark: Sample,
+    baseline: Sample,
     headroom: Headroom,
 }
 
 impl MemoryGauge {
     /// A gauge for a node that may use `limit` bytes. Without a limit, the node is never full.
     pub fn new(limit: Option<u64>) -> Self {
-        MemoryGauge { limit, mark: Sample::default(), headroom: Headroom::Replicas }
+        MemoryGauge { limit, baseline: Sample::default(), headroom: Headroom::Replicas }
     }
 
     /// Takes the next sample, and returns the node's memory use.
@@ -57,10 +57,10 @@ impl MemoryGauge {
     fn used(&mut self, sample: Sample) -> u64 {
         // With 322 MiB resident and 200 MiB of rows, removing 50 MiB of rows leaves 272 MiB in use. If the
         // resident size then falls to 300 MiB, that is the same memory, so the larger resident size counts.
-        let removed = self.mark.rows.saturating_sub(sample.rows);
-        let used = sample.resident.max(self.mark.resident).saturating_sub(removed);
+        let removed = self.baseline.rows.saturating_sub(sample.rows);
+        let used = sample.resident.max(self.baseline.resident).saturating_sub(removed);
         if used >= sample.resident {
-            self.mark = sample;
+            self.baseline = sample;
         }
 
         let is_fragmented = self.limit.is_some_and(|limit| sample.resident >= threshold(limit, FRAGMENTED));

@@ -9,7 +9,7 @@ use embergrid_types::{Error, JoinId, PartitionId, Seq};
 
 use crate::{
     feed,
-    feed::{Feed, Source},
+    feed::{Feed, FeedInput},
     partition::{Core, Dormant},
 };
 
@@ -91,9 +91,9 @@ impl Replica {
     }
 
     /// Calls `act` with the feed, and with the log and the rows that it reads.
-    fn with_feed(&mut self, steps: &StepBudget, act: impl FnOnce(&mut Feed, &Source<'_>)) {
+    fn with_feed(&mut self, steps: &StepBudget, act: impl FnOnce(&mut Feed, &FeedInput<'_>)) {
         let reader = self.core.reader();
-        let source = Source { log: self.core.log(), reader: &reader, view: self.core.view(), steps };
+        let source = FeedInput { log: self.core.log(), reader: &reader, view: self.core.view(), steps };
         act(&mut self.feed, &source);
     }
 }

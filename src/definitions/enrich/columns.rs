@@ -22,7 +22,7 @@ use crate::{
     expr::{Expr, Scope},
     rolling::{
         feature_column,
-        origin::{copies_text, is_copy, origin_column},
+        provenance::{copies_text, is_copy, provenance_column},
     },
 };
 
@@ -71,7 +71,7 @@ pub fn with_columns(
     if rolling.is_some() && enrichment.labels.iter().any(is_bool) {
         columns.push(Column::derived(LABELS_ADMITTED, Kind::Str));
     }
-    columns.extend(traced(schema, rolling, enrichment).map(origin_column));
+    columns.extend(traced(schema, rolling, enrichment).map(provenance_column));
 
     let (schema, failure) = with_computed(extended(schema, columns)?, key, &computed)?;
     match failure {
@@ -89,7 +89,7 @@ pub fn with_event_columns(schema: &Schema) -> Result<Schema> {
 }
 
 /// The features that copy a value from another row, like `last`, and keep its
-/// [provenance](crate::rolling::origin) in a hidden column. By that, the erasure of an entity finds the
+/// [provenance](crate::rolling::provenance) in a hidden column. By that, the erasure of an entity finds the
 /// copies of its values.
 fn traced<'a>(
     schema: &Schema,

@@ -17,7 +17,7 @@ use embergrid_base::{
 use embergrid_types::{KeyRef, Result};
 use smallvec::SmallVec;
 
-use crate::expr::{BatchRow, Expr, LaneMask, Machine, Program, Source, StepBudget, Value};
+use crate::expr::{BatchRow, Expr, LaneMask, Machine, Program, RowInput, StepBudget, Value};
 
 /// The computed columns of a map that are not retired.
 #[derive(Debug, Default)]
@@ -112,7 +112,7 @@ impl ComputedColumns {
         for (layer, program) in self.layers.iter().zip(&self.programs) {
             let before = computed.as_deref().unwrap_or(row);
             let row = RowRef::trusted(schema, before)?;
-            let substitute = Source::row(row, key, &substitute_steps);
+            let substitute = RowInput::row(row, key, &substitute_steps);
 
             // A machine runs a program over a batch of rows, one in each lane. Here the batch is one row.
             let rows = [BatchRow::new(row, key, &steps)];

@@ -16,7 +16,7 @@ use embergrid_base::{
 use embergrid_types::{Key, MapId, PartitionId, Result, SchemaId, Timestamp};
 
 use super::{ComputedColumns, Labels, Section, SectionEvent, Windows};
-use crate::expr::Source;
+use crate::expr::RowInput;
 
 /// The labels, the context and the computed columns of a map, compiled for one schema.
 #[derive(Debug)]
@@ -175,7 +175,7 @@ impl Enricher {
     /// `invalid` if an expression fails on the row.
     pub fn events(
         &self,
-        row: &Source<'_>,
+        row: &RowInput<'_>,
         added: Range<SchemaId>,
         time: Timestamp,
         failed: &mut dyn FnMut(usize),

@@ -28,7 +28,7 @@ use embergrid_types::{Key, Result, SchemaId, Timestamp};
 
 use super::{Enricher, Rewrite, Section, SectionEvent, Windows, admissions::Admissions};
 use crate::{
-    expr::{Source, StepBudget},
+    expr::{RowInput, StepBudget},
     rolling::{Event, LabelChange, RowId},
 };
 
@@ -209,7 +209,7 @@ impl Enricher {
     ) -> BTreeSet<usize> {
         let sent_series = 0..plan.series_upto(self.progress_of(row).sent);
         let inputs = plan.columns_of(sent_series).flat_map(|feature| {
-            plan.sources(feature).chain(section.entity_columns()).chain(plan.origin_inputs())
+            plan.sources(feature).chain(section.entity_columns()).chain(plan.provenance_inputs())
         });
         self.computed.roots(inputs)
     }
@@ -328,7 +328,7 @@ impl Enricher {
                 // A write gets here before it has evaluated its computed columns, so evaluate those that the
                 // event needs. Their failures are ignored here, because the write counts them later.
                 let past_row = windows.computed.apply(schema, key.payload(), &editor.finish()?, drop)?;
-                let past_row = Source::row(RowRef::trusted(schema, &past_row)?, key.payload(), steps);
+                let past_row = RowInput::row(RowRef::trusted(schema, &past_row)?, key.payload(), steps);
 
                 let event =
                     section.event(&past_row, from, &added, &mut |column| failed(label, from, column))?;

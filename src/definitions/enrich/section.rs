@@ -18,7 +18,7 @@ use embergrid_types::{Error, Key, KeyRef, MapId, Result, SchemaId, Timestamp};
 
 use super::ComputedColumns;
 use crate::{
-    expr::{Expr, Source},
+    expr::{Expr, RowInput},
     rolling::{Features, Plan, Untimely, WindowState},
 };
 
@@ -148,19 +148,19 @@ impl Section {
     ///
     /// # Errors
     /// `invalid` if the expression fails on the row, or the key is too long.
-    pub fn key(&self, row: &Source<'_>) -> Result<Option<Key>> {
+    pub fn key(&self, row: &RowInput<'_>) -> Result<Option<Key>> {
         self.evaluate(&self.key, row)
     }
 
     /// The key of the window state that counts a row. `None` for a lookup, and if the entity is null. The
     /// errors are those of [`key`](Self::key).
-    pub fn entity(&self, row: &Source<'_>) -> Result<Option<Key>> {
+    pub fn entity(&self, row: &RowInput<'_>) -> Result<Option<Key>> {
         let Some(windows) = self.windows() else { return Ok(None) };
         self.evaluate(&windows.entity, row)
     }
 
     /// Evaluates the section's key or its entity on a row.
-    fn evaluate(&self, expression: &Expr, row: &Source<'_>) -> Result<Option<Key>> {
+    fn evaluate(&self, expression: &Expr, row: &RowInput<'_>) -> Result<Option<Key>> {
         // A lookup needs a key of the other map's type. The key of a window state is always bytes, with an
         // integer in decimal, as in an affinity.
         let evaluated = expression.with_scalar(row, |value| match (value, &self.kind) {
@@ -197,7 +197,7 @@ impl Section {
     #[inline]
     pub(super) fn event(
         &self,
-        row: &Source<'_>,
+        row: &RowInput<'_>,
         time: Timestamp,
         added: &Range<SchemaId>,
         failed: &mut dyn FnMut(usize),
@@ -254,7 +254,7 @@ impl Section {
         record: Option<&'a [u8]>,
         time: Timestamp,
         ready: SchemaId,
-        row: Option<&Source<'_>>,
+        row: Option<&RowInput<'_>>,
     ) -> Option<Features<'a>> {
         match &self.kind {
             SectionKind::Windows(Windows { plan, .. }) => {

@@ -19,7 +19,7 @@ use crate::{
     enrich::MapShape,
     rolling::{
         Layout, Tag, WindowState,
-        origin::{is_copy, origin_of},
+        provenance::{is_copy, provenance_of},
     },
 };
 
@@ -41,7 +41,7 @@ pub struct Eraser {
 struct CopyColumn {
     column: usize,
     /// The hidden column with the provenance of the value, if it has one.
-    origin: Option<usize>,
+    provenance: Option<usize>,
     /// Whether it is a feature of the map's own entity. That copies only from rows of the same affinity,
     /// which its provenance therefore omits.
     is_own: bool,
@@ -74,7 +74,7 @@ impl Eraser {
                 && let Some(schema) = map.schema
                 && let Some(column) = schema.column(&feature.name)
             {
-                copies.push(CopyColumn { column, origin: origin_of(schema, column), is_own });
+                copies.push(CopyColumn { column, provenance: provenance_of(schema, column), is_own });
             }
         }
 
@@ -131,11 +131,12 @@ impl Eraser {
             // A row of an erased entity may outlast the job if it is written meanwhile. Its own features may
             // have copied from the entity's erased rows.
             let is_from_own_entity = copy.is_own && has_erased_affinity && !row.is_null(copy.column);
-            let origin = copy.origin.and_then(|column| row.variable_bytes(column)).unwrap_or_default();
+            let provenance =
+                copy.provenance.and_then(|column| row.variable_bytes(column)).unwrap_or_default();
 
-            if is_from_own_entity || Tag::unpack(origin).any(|tag| self.erases(tag)) {
+            if is_from_own_entity || Tag::unpack(provenance).any(|tag| self.erases(tag)) {
                 columns.push(copy.column);
-                if let Some(column) = copy.origin {
+                if let Some(column) = copy.provenance {
                     columns.push(column);
                 }
             }

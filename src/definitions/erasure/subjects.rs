@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     enrich::MapShape,
-    rolling::{EntityKind, Tag, origin::is_copy},
+    rolling::{EntityKind, Tag, provenance::is_copy},
 };
 
 /// The kind of entity that is a row's key, whatever its affinity.

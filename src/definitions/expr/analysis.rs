@@ -6,7 +6,7 @@
 //! tells whether a condition such as `decision = 'decline'` selects the rows of one outcome.
 
 use super::{
-    Expr, Predicate, Source, StepBudget, Value,
+    Expr, Predicate, RowInput, StepBudget, Value,
     cast::Target,
     eval::test,
     function::Function,
@@ -78,7 +78,7 @@ impl Predicate {
     /// The value that the condition has in every row that has these texts in these columns. `None` if it is
     /// null, or depends on other values of the row.
     pub fn given(&self, texts: &[(usize, &str)], steps: &StepBudget) -> Option<bool> {
-        let no_row = Source::group(&[], steps);
+        let no_row = RowInput::group(&[], steps);
         given(self.0.node(), texts, &no_row)
     }
 }
@@ -215,7 +215,7 @@ fn constant(node: &Node) -> Option<f64> {
 
 /// Evaluates a condition of which only the columns in `texts` are known, in three-valued (Kleene) logic: a
 /// term that reads other values is unknown. `no_row` only carries the step budget.
-fn given(node: &Node, texts: &[(usize, &str)], no_row: &Source<'_>) -> Option<bool> {
+fn given(node: &Node, texts: &[(usize, &str)], no_row: &RowInput<'_>) -> Option<bool> {
     match node {
         Node::And(terms) => junction_given(Junction::And, terms, texts, no_row),
         Node::Or(terms) => junction_given(Junction::Or, terms, texts, no_row),
@@ -233,7 +233,7 @@ fn junction_given(
     junction: Junction,
     terms: &[Node],
     texts: &[(usize, &str)],
-    no_row: &Source<'_>,
+    no_row: &RowInput<'_>,
 ) -> Option<bool> {
     let decisive = junction.decisive();
     let truths: Vec<Option<bool>> = terms.iter().map(|term| given(term, texts, no_row)).collect();

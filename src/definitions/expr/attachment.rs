@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Expr, node::Node};
 
-/// A value that is [attached](super::Source::with_attached) to each row.
+/// A value that is [attached](super::RowInput::with_attached) to each row.
 #[derive(Debug)]
 pub enum Attachment {
     /// `__model.BINDING`: the model version with which the binding of this name has scored the row.

@@ -15,7 +15,7 @@ use sqlparser::ast::DateTimeField;
 
 use super::{
     eval::Fault,
-    scope::Source,
+    scope::RowInput,
     value::{Type, Value},
 };
 
@@ -35,8 +35,8 @@ pub(super) fn zone(name: &str) -> Option<TimeZone> {
 }
 
 /// Looks up a time zone whose name depends on the row, and spends the steps for it.
-pub(super) fn zone_of_row(name: &str, source: &Source<'_>) -> Result<TimeZone, Fault> {
-    source.spend(ZONE_STEPS + name.len())?;
+pub(super) fn zone_of_row(name: &str, row_input: &RowInput<'_>) -> Result<TimeZone, Fault> {
+    row_input.spend(ZONE_STEPS + name.len())?;
     zone(name).ok_or(Fault::Argument(&("a text is not a time zone", ZONE_HINT)))
 }
 
@@ -45,12 +45,12 @@ pub(super) fn zone_of_row(name: &str, source: &Source<'_>) -> Result<TimeZone, F
 pub(super) fn in_zone<T>(
     known: Option<&TimeZone>,
     name: &str,
-    source: &Source<'_>,
+    row_input: &RowInput<'_>,
     compute: impl FnOnce(&TimeZone) -> Result<T, Fault>,
 ) -> Result<T, Fault> {
     match known {
         Some(zone) => compute(zone),
-        None => compute(&zone_of_row(name, source)?),
+        None => compute(&zone_of_row(name, row_input)?),
     }
 }
 

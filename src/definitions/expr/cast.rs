@@ -14,7 +14,7 @@ use super::{
     decimal,
     eval::Fault,
     record::for_cast,
-    scope::Source,
+    scope::RowInput,
     time_text::parse_time,
     value::{Type, Value},
 };
@@ -132,11 +132,11 @@ impl Target {
         self,
         value: Value<'v>,
         from: Type,
-        source: &Source<'_>,
+        row_input: &RowInput<'_>,
     ) -> Result<Value<'v>, Fault> {
         // The fields of a connector's record have no declared type, so the text "1.0" may stand for a number.
         let is_field = matches!(from, Type::Unknown | Type::Number);
-        let value = if is_field { for_cast(value, self, source)? } else { value };
+        let value = if is_field { for_cast(value, self, row_input)? } else { value };
 
         match &value {
             Value::Null => return Ok(Value::Null),
@@ -145,8 +145,8 @@ impl Target {
                 return Ok(Value::Null);
             }
             // Parsing a text and validating bytes count against the row's budget of work.
-            Value::Str(text) if self != Target::Str => source.convert(text)?,
-            Value::Bytes(bytes) => source.spend(bytes.len())?,
+            Value::Str(text) if self != Target::Str => row_input.convert(text)?,
+            Value::Bytes(bytes) => row_input.spend(bytes.len())?,
             _ => {}
         }
 
@@ -157,7 +157,7 @@ impl Target {
                 if (min..=max).contains(&number) { Ok(Value::Int(number)) } else { Err(Fault::Overflow) }
             }
             Target::Decimal { precision, scale } => {
-                source.spend(decimal::CONVERSION_STEPS)?;
+                row_input.spend(decimal::CONVERSION_STEPS)?;
                 let number = decimal::of_float(to_float(&value)?, from == Type::Single);
                 decimal::fitted(number, precision, scale)
                     .map(Value::Float)

@@ -1,9 +1,9 @@
 //! The interpreter: evaluates a type-checked tree of [`Node`]s on one row.
 //!
 //! [`eval`] computes a value, and [`test()`] a condition, in SQL's three-valued logic. The compiler has
-//! checked the types, so an operand of an unexpected type can only be null. The `source` argument carries the
-//! row, its key, and the step budget that bounds the work for the row. The fixed cost of every node is paid
-//! before evaluation begins, so the code here spends steps only for work that grows with the length of a
+//! checked the types, so an operand of an unexpected type can only be null. The `row_input` argument carries
+//! the row, its key, and the step budget that bounds the work for the row. The fixed cost of every node is
+//! paid before evaluation begins, so the code here spends steps only for work that grows with the length of a
 //! text.
 //!
 //! Rules are evaluated in *strict* mode, in which a missing value (one that should be there but could not be
@@ -22,7 +22,7 @@ use super::{
     function_table::epoch_function,
     missing,
     node::{Comparand, Comparison, Junction, Node},
-    scope::{Source, Stored, check_length},
+    scope::{RowInput, Stored, check_length},
     steps::MAX_ROW_STEPS,
     value::Value,
 };
@@ -93,95 +93,99 @@ impl Fault {
 /// The result of a condition; `None` is null.
 pub(super) type Truth = Result<Option<bool>, Fault>;
 
-/// The value of `node` for the row in `source`.
+/// The value of `node` for the row in `row_input`.
 #[inline(always)]
-pub(super) fn eval<'v>(node: &'v Node, source: &Source<'v>) -> Result<Value<'v>, Fault> {
-    if source.is_strict { missing::eval_strictly(node, source) } else { apply(node, source) }
+pub(super) fn eval<'v>(node: &'v Node, row_input: &RowInput<'v>) -> Result<Value<'v>, Fault> {
+    if row_input.is_strict { missing::eval_strictly(node, row_input) } else { apply(node, row_input) }
 }
 
 /// Applies the operation of `node` to its operands. This is [`eval`] without the checks that strict mode
 /// makes of `node` itself.
-pub(super) fn apply<'v>(node: &'v Node, source: &Source<'v>) -> Result<Value<'v>, Fault> {
+pub(super) fn apply<'v>(node: &'v Node, row_input: &RowInput<'v>) -> Result<Value<'v>, Fault> {
     match node {
         Node::Constant(value) => Ok(value.borrowed()),
-        Node::Column(column) => Ok(match source.value {
+        Node::Column(column) => Ok(match row_input.value {
             Stored::Row(row) => row.value(*column).into(),
             Stored::Plain(_) | Stored::Group(_) | Stored::Record(_) => Value::Null,
         }),
         Node::Key { declared } => {
             // A key without a declared type reads as text, so its bytes have to be encoded in hexadecimal.
-            if let (None, KeyRef::Bytes(key)) = (declared, source.key) {
-                source.spend(4 * key.len())?;
+            if let (None, KeyRef::Bytes(key)) = (declared, row_input.key) {
+                row_input.spend(4 * key.len())?;
             }
-            Ok(Value::key(source.key, declared.is_some()))
+            Ok(Value::key(row_input.key, declared.is_some()))
         }
-        Node::This => Ok(match source.value {
+        Node::This => Ok(match row_input.value {
             Stored::Row(_) | Stored::Group(_) | Stored::Record(_) => Value::Null,
             Stored::Plain(bytes) => Value::Bytes(bytes.into()),
         }),
-        Node::Slot(slot) => match source.value {
+        Node::Slot(slot) => match row_input.value {
             Stored::Group(values) if let Some(value) = values.get(*slot) => Ok((*value).into()),
             Stored::Record(fields) if let Some(field) = fields.get(*slot) => field.read(),
             _ => Err(Fault::Schema),
         },
-        Node::Attached(index) => source.attached.get(*index).map(Value::borrowed).ok_or(Fault::Schema),
+        Node::Attached(index) => row_input.attached.get(*index).map(Value::borrowed).ok_or(Fault::Schema),
 
         Node::Not(_) | Node::And(_) | Node::Or(_) | Node::Compare { .. } => {
-            Ok(test(node, source)?.map_or(Value::Null, Value::Bool))
+            Ok(test(node, row_input)?.map_or(Value::Null, Value::Bool))
         }
         Node::IsNull { of: operand, negated } => {
-            Ok(Value::Bool(is_null(&eval(operand, source)?) != *negated))
+            Ok(Value::Bool(is_null(&eval(operand, row_input)?) != *negated))
         }
-        Node::IsMissing(operand) => missing::is_missing(operand, source).map(Value::Bool),
+        Node::IsMissing(operand) => missing::is_missing(operand, row_input).map(Value::Bool),
         Node::Is { of: operand, value, negated } => {
-            let has_value = test(operand, source)? == Some(*value);
+            let has_value = test(operand, row_input)? == Some(*value);
             Ok(Value::Bool(has_value != *negated))
         }
-        Node::In { of: operand, list, negated } => contained(&eval(operand, source)?, list, *negated, source),
+        Node::In { of: operand, list, negated } => {
+            contained(&eval(operand, row_input)?, list, *negated, row_input)
+        }
         Node::Between { of: operand, bounds, negated } => {
-            let within = between(&eval(operand, source)?, bounds, source)?;
+            let within = between(&eval(operand, row_input)?, bounds, row_input)?;
             Ok(within.map_or(Value::Null, |within| Value::Bool(within != *negated)))
         }
 
-        Node::Try(operand) => match eval(operand, source) {
+        Node::Try(operand) => match eval(operand, row_input) {
             Err(fault) if fault.is_of_values() => Ok(Value::Null),
             result => result,
         },
         Node::Case { branches, otherwise } => {
             for (condition, result) in branches {
-                if missing::is_true(condition, source)? {
-                    return eval(result, source);
+                if missing::is_true(condition, row_input)? {
+                    return eval(result, row_input);
                 }
             }
-            eval(otherwise, source)
+            eval(otherwise, row_input)
         }
         Node::SimpleCase { of: operand, branches, otherwise } => {
-            let value = eval(operand, source)?;
+            let value = eval(operand, row_input)?;
             for (comparand, result) in branches {
-                if comparand.compared(Comparison::Equal, &value, source)? == Some(true) {
-                    return eval(result, source);
+                if comparand.compared(Comparison::Equal, &value, row_input)? == Some(true) {
+                    return eval(result, row_input);
                 }
             }
-            eval(otherwise, source)
+            eval(otherwise, row_input)
         }
-        Node::Coalesce(operands) => coalesce(operands, source),
+        Node::Coalesce(operands) => coalesce(operands, row_input),
         Node::NullIf { of: operand, equals } => {
-            let value = eval(operand, source)?;
-            let is_equal = equals[0].compared(Comparison::Equal, &value, source)? == Some(true);
+            let value = eval(operand, row_input)?;
+            let is_equal = equals[0].compared(Comparison::Equal, &value, row_input)? == Some(true);
             Ok(if is_equal { Value::Null } else { value })
         }
-        Node::Extreme { of: operands, greatest } => extreme(operands, *greatest, source),
+        Node::Extreme { of: operands, greatest } => extreme(operands, *greatest, row_input),
 
         Node::Arithmetic { op, left, right, result } => {
-            arithmetic(*op, &eval(left, source)?, &eval(right, source)?, *result)
+            arithmetic(*op, &eval(left, row_input)?, &eval(right, row_input)?, *result)
         }
-        Node::Concat { of: parts, skips_nulls } => concat(parts, *skips_nulls, source),
+        Node::Concat { of: parts, skips_nulls } => concat(parts, *skips_nulls, row_input),
         // Up to three arguments stay on the stack, so that the usual call allocates nothing.
         Node::Call { function, of: arguments, .. } => match arguments.as_slice() {
-            [a] => function.call(&mut [eval(a, source)?], source),
-            [a, b] => function.call(&mut [eval(a, source)?, eval(b, source)?], source),
-            [a, b, c] => function.call(&mut [eval(a, source)?, eval(b, source)?, eval(c, source)?], source),
-            many => call_with_many(function, many, source),
+            [a] => function.call(&mut [eval(a, row_input)?], row_input),
+            [a, b] => function.call(&mut [eval(a, row_input)?, eval(b, row_input)?], row_input),
+            [a, b, c] => {
+                function.call(&mut [eval(a, row_input)?, eval(b, row_input)?, eval(c, row_input)?], row_input)
+            }
+            many => call_with_many(function, many, row_input),
         },
     }
 }
@@ -192,32 +196,32 @@ pub(super) fn apply<'v>(node: &'v Node, source: &Source<'v>) -> Result<Value<'v>
 fn call_with_many<'v>(
     function: &Function,
     arguments: &'v [Node],
-    source: &Source<'v>,
+    row_input: &RowInput<'v>,
 ) -> Result<Value<'v>, Fault> {
-    let mut values = arguments.iter().map(|node| eval(node, source)).collect::<Result<Vec<_>, _>>()?;
-    function.call(&mut values, source)
+    let mut values = arguments.iter().map(|node| eval(node, row_input)).collect::<Result<Vec<_>, _>>()?;
+    function.call(&mut values, row_input)
 }
 
 /// The value of a condition. Unlike [`eval`], it does not wrap the results of logic and comparisons in a
 /// [`Value`].
 #[inline(always)]
-pub(super) fn test(node: &Node, source: &Source<'_>) -> Truth {
-    match test_threshold(node, source) {
+pub(super) fn test(node: &Node, row_input: &RowInput<'_>) -> Truth {
+    match test_threshold(node, row_input) {
         Some(truth) => Ok(Some(truth)),
-        None => test_general(node, source),
+        None => test_general(node, row_input),
     }
 }
 
 /// [`test()`] without its fast path.
-pub(super) fn test_general(node: &Node, source: &Source<'_>) -> Truth {
+pub(super) fn test_general(node: &Node, row_input: &RowInput<'_>) -> Truth {
     match node {
-        Node::Not(operand) => Ok(test(operand, source)?.map(|truth| !truth)),
-        Node::And(operands) => test_junction(Junction::And, operands, source),
-        Node::Or(operands) => test_junction(Junction::Or, operands, source),
+        Node::Not(operand) => Ok(test(operand, row_input)?.map(|truth| !truth)),
+        Node::And(operands) => test_junction(Junction::And, operands, row_input),
+        Node::Or(operands) => test_junction(Junction::Or, operands, row_input),
         Node::Compare { op, left, right } => {
-            compared(*op, &eval(left, source)?, &eval(right, source)?, source)
+            compared(*op, &eval(left, row_input)?, &eval(right, row_input)?, row_input)
         }
-        _ => match eval(node, source)? {
+        _ => match eval(node, row_input)? {
             Value::Bool(truth) => Ok(Some(truth)),
             _ => Ok(None),
         },
@@ -228,9 +232,9 @@ pub(super) fn test_general(node: &Node, source: &Source<'_>) -> Truth {
 /// usual term of rules and filters. `None` if the general path must decide: for any other node, and for a
 /// value that is null or missing.
 #[inline(always)]
-pub(super) fn test_threshold(node: &Node, source: &Source<'_>) -> Option<bool> {
+pub(super) fn test_threshold(node: &Node, row_input: &RowInput<'_>) -> Option<bool> {
     let Node::Compare { op, left, right } = node else { return None };
-    let Stored::Row(row) = &source.value else { return None };
+    let Stored::Row(row) = &row_input.value else { return None };
     let Node::Column(column) = **left else { return None };
     let Node::Constant(limit @ (Value::Int(_) | Value::Float(_))) = &**right else { return None };
 
@@ -241,7 +245,7 @@ pub(super) fn test_threshold(node: &Node, source: &Source<'_>) -> Option<bool> {
     };
 
     // A missing value need not read as null: a computed column may hold a substitute for it.
-    if source.is_strict && row.lacks(column) {
+    if row_input.is_strict && row.lacks(column) {
         return None;
     }
     Some(op.holds(order))
@@ -249,11 +253,11 @@ pub(super) fn test_threshold(node: &Node, source: &Source<'_>) -> Option<bool> {
 
 /// Evaluates the operands of `AND` or `OR` from the left, until one decides the result. If none does, the
 /// result is null if an operand was.
-fn test_junction(junction: Junction, operands: &[Node], source: &Source<'_>) -> Truth {
+fn test_junction(junction: Junction, operands: &[Node], row_input: &RowInput<'_>) -> Truth {
     let decisive = junction.decisive();
     let mut has_null = false;
-    let is_decided = missing::any(operands, source, |operand| {
-        let truth = test(operand, source)?;
+    let is_decided = missing::any(operands, row_input, |operand| {
+        let truth = test(operand, row_input)?;
         has_null |= truth.is_none();
         Ok(truth == Some(decisive))
     })?;
@@ -273,13 +277,13 @@ pub(super) fn contained(
     value: &Value<'_>,
     list: &[Comparand],
     negated: bool,
-    source: &Source<'_>,
+    row_input: &RowInput<'_>,
 ) -> Result<Value<'static>, Fault> {
     let mut has_null = false;
     for (index, comparand) in list.iter().enumerate() {
-        match comparand.compared(Comparison::Equal, value, source)? {
+        match comparand.compared(Comparison::Equal, value, row_input)? {
             Some(true) => {
-                missing::check_skipped(list[index + 1..].iter().map(|skipped| &skipped.node), source)?;
+                missing::check_skipped(list[index + 1..].iter().map(|skipped| &skipped.node), row_input)?;
                 return Ok(Value::Bool(!negated));
             }
             Some(false) => {}
@@ -291,14 +295,14 @@ pub(super) fn contained(
 
 /// `value >= low AND value <= high`, in three-valued logic. The upper bound is skipped if the lower one
 /// decides.
-fn between(value: &Value<'_>, [low, high]: &[Comparand; 2], source: &Source<'_>) -> Truth {
-    let above_low = low.compared(Comparison::GreaterOrEqual, value, source)?;
+fn between(value: &Value<'_>, [low, high]: &[Comparand; 2], row_input: &RowInput<'_>) -> Truth {
+    let above_low = low.compared(Comparison::GreaterOrEqual, value, row_input)?;
     if above_low == Some(false) {
-        missing::check_skipped([&high.node], source)?;
+        missing::check_skipped([&high.node], row_input)?;
         return Ok(Some(false));
     }
 
-    let below_high = high.compared(Comparison::LessOrEqual, value, source)?;
+    let below_high = high.compared(Comparison::LessOrEqual, value, row_input)?;
     Ok(match (above_low, below_high) {
         (_, Some(false)) => Some(false),
         (Some(true), Some(true)) => Some(true),
@@ -308,10 +312,10 @@ fn between(value: &Value<'_>, [low, high]: &[Comparand; 2], source: &Source<'_>)
 
 impl Comparand {
     /// `operand op self`; `None` if either is null.
-    fn compared(&self, op: Comparison, operand: &Value<'_>, source: &Source<'_>) -> Truth {
+    fn compared(&self, op: Comparison, operand: &Value<'_>, row_input: &RowInput<'_>) -> Truth {
         // If the operand is a literal, the compiler may have converted it to the type of this comparand.
         let operand = self.literal.as_deref().unwrap_or(operand);
-        compared(op, operand, &eval(&self.node, source)?, source)
+        compared(op, operand, &eval(&self.node, row_input)?, row_input)
     }
 }
 
@@ -321,11 +325,11 @@ pub(super) fn is_null(value: &Value<'_>) -> bool {
 }
 
 /// The value of the first operand that is neither null nor NaN.
-fn coalesce<'v>(operands: &'v [Node], source: &Source<'v>) -> Result<Value<'v>, Fault> {
+fn coalesce<'v>(operands: &'v [Node], row_input: &RowInput<'v>) -> Result<Value<'v>, Fault> {
     for (index, operand) in operands.iter().enumerate() {
-        let value = eval(operand, source)?;
+        let value = eval(operand, row_input)?;
         if !is_null(&value) {
-            missing::check_skipped(&operands[index + 1..], source)?;
+            missing::check_skipped(&operands[index + 1..], row_input)?;
             return Ok(value);
         }
     }
@@ -334,12 +338,12 @@ fn coalesce<'v>(operands: &'v [Node], source: &Source<'v>) -> Result<Value<'v>, 
 
 /// Joins texts. `CONCAT` skips nulls, while `||` is null if a part is. Both evaluate all parts, also after a
 /// null.
-fn concat<'v>(parts: &'v [Node], skips_nulls: bool, source: &Source<'v>) -> Result<Value<'v>, Fault> {
+fn concat<'v>(parts: &'v [Node], skips_nulls: bool, row_input: &RowInput<'v>) -> Result<Value<'v>, Fault> {
     let mut joined = String::new();
     let mut has_null = false;
     for part in parts {
-        match eval(part, source)? {
-            Value::Str(text) => append(&mut joined, &text, source)?,
+        match eval(part, row_input)? {
+            Value::Str(text) => append(&mut joined, &text, row_input)?,
             _ => has_null = true,
         }
     }
@@ -347,23 +351,23 @@ fn concat<'v>(parts: &'v [Node], skips_nulls: bool, source: &Source<'v>) -> Resu
 }
 
 /// Appends one part of a concatenation, unless the result would be longer than a row may be.
-pub(super) fn append(joined: &mut String, text: &str, source: &Source<'_>) -> Result<(), Fault> {
+pub(super) fn append(joined: &mut String, text: &str, row_input: &RowInput<'_>) -> Result<(), Fault> {
     check_length(joined.len() + text.len())?;
-    source.scan(text.len())?;
+    row_input.scan(text.len())?;
     joined.push_str(text);
     Ok(())
 }
 
 /// `LEAST` or `GREATEST` of the operands that are neither null nor NaN.
-fn extreme<'v>(operands: &'v [Node], greatest: bool, source: &Source<'v>) -> Result<Value<'v>, Fault> {
+fn extreme<'v>(operands: &'v [Node], greatest: bool, row_input: &RowInput<'v>) -> Result<Value<'v>, Fault> {
     let better = if greatest { Ordering::Greater } else { Ordering::Less };
     let mut best = Value::Null;
     for operand in operands {
-        let value = eval(operand, source)?;
+        let value = eval(operand, row_input)?;
         if is_null(&value) {
             continue;
         }
-        if matches!(best, Value::Null) || order(&value, &best, source)? == Some(better) {
+        if matches!(best, Value::Null) || order(&value, &best, row_input)? == Some(better) {
             best = value;
         }
     }
@@ -371,8 +375,13 @@ fn extreme<'v>(operands: &'v [Node], greatest: bool, source: &Source<'v>) -> Res
 }
 
 /// `left op right`; `None` if either is null or NaN.
-pub(super) fn compared(op: Comparison, left: &Value<'_>, right: &Value<'_>, source: &Source<'_>) -> Truth {
-    Ok(order(left, right, source)?.map(|order| op.holds(order)))
+pub(super) fn compared(
+    op: Comparison,
+    left: &Value<'_>,
+    right: &Value<'_>,
+    row_input: &RowInput<'_>,
+) -> Truth {
+    Ok(order(left, right, row_input)?.map(|order| op.holds(order)))
 }
 
 impl Comparison {
@@ -394,7 +403,7 @@ impl Comparison {
 pub(super) fn order(
     left: &Value<'_>,
     right: &Value<'_>,
-    source: &Source<'_>,
+    row_input: &RowInput<'_>,
 ) -> Result<Option<Ordering>, Fault> {
     Ok(match (left, right) {
         (Value::Int(left), Value::Int(right)) => Some(left.cmp(right)),
@@ -406,7 +415,7 @@ pub(super) fn order(
         (Value::Timestamp(left), Value::Int(right)) => Some(left.0.cmp(right)),
         (Value::Int(left), Value::Timestamp(right)) => Some(left.cmp(&right.0)),
         _ => match (left.as_bytes(), right.as_bytes()) {
-            (Some(left), Some(right)) => Some(order_of_bytes(left, right, source)?),
+            (Some(left), Some(right)) => Some(order_of_bytes(left, right, row_input)?),
             _ => None,
         },
     })
@@ -414,7 +423,7 @@ pub(super) fn order(
 
 /// The order of two texts or byte strings.
 #[inline]
-pub(super) fn order_of_bytes(left: &[u8], right: &[u8], source: &Source<'_>) -> Result<Ordering, Fault> {
-    source.scan(left.len().min(right.len()))?;
+pub(super) fn order_of_bytes(left: &[u8], right: &[u8], row_input: &RowInput<'_>) -> Result<Ordering, Fault> {
+    row_input.scan(left.len().min(right.len()))?;
     Ok(left.cmp(right))
 }

@@ -14,7 +14,7 @@ use super::{
     eval::{Fault, eval},
     node::Node,
     parse,
-    scope::{Scope, Source, Stored},
+    scope::{RowInput, Scope, Stored},
     value::{Type, Value},
 };
 
@@ -90,15 +90,17 @@ impl Expr {
     }
 
     /// Evaluates the expression. Integer overflow, integer division by zero and a failed cast are errors.
-    pub fn eval<'v>(&'v self, source: &Source<'v>) -> Result<Value<'v>> {
-        self.admit(source).and_then(|node| eval(node, source)).map_err(|fault| fault.explain(&self.text))
+    pub fn eval<'v>(&'v self, row_input: &RowInput<'v>) -> Result<Value<'v>> {
+        self.admit(row_input)
+            .and_then(|node| eval(node, row_input))
+            .map_err(|fault| fault.explain(&self.text))
     }
 
     /// Evaluates the expression strictly, as a rule does. `None` if it fails, or depends on a missing value:
     /// one that should be there but could not be had, such as a late score.
-    pub fn eval_known<'v>(&'v self, source: &Source<'v>) -> Option<Value<'v>> {
-        let node = self.admit(source).ok()?;
-        eval(node, &source.strict()).ok()
+    pub fn eval_known<'v>(&'v self, row_input: &RowInput<'v>) -> Option<Value<'v>> {
+        let node = self.admit(row_input).ok()?;
+        eval(node, &row_input.strict()).ok()
     }
 
     /// Passes the value of [`eval`](Self::eval) to `take`.
@@ -106,11 +108,11 @@ impl Expr {
     /// A bare column or constant skips the interpreter, which returns its results through memory. For an
     /// aggregate such as `sum(amount)`, that would take longer than all the other work for the row.
     #[inline(always)]
-    pub fn with_scalar<T>(&self, source: &Source<'_>, take: impl FnOnce(Scalar<'_>) -> T) -> Result<T> {
-        let node = self.admit(source).map_err(|fault| fault.explain(&self.text))?;
+    pub fn with_scalar<T>(&self, row_input: &RowInput<'_>, take: impl FnOnce(Scalar<'_>) -> T) -> Result<T> {
+        let node = self.admit(row_input).map_err(|fault| fault.explain(&self.text))?;
 
         let evaluated;
-        let value = match (node, &source.value) {
+        let value = match (node, &row_input.value) {
             // Numbers are widened to 64 bits, as the interpreter does.
             (Node::Column(column), Stored::Row(row)) => match row.value(*column) {
                 Scalar::I32(number) => Scalar::I64(number.into()),
@@ -119,7 +121,7 @@ impl Expr {
             },
             (Node::Constant(value), _) => value.scalar(),
             _ => {
-                evaluated = eval(node, source).map_err(|fault| fault.explain(&self.text))?;
+                evaluated = eval(node, row_input).map_err(|fault| fault.explain(&self.text))?;
                 evaluated.scalar()
             }
         };
@@ -131,14 +133,14 @@ impl Expr {
     #[inline(always)]
     pub(crate) fn with_known_scalar<T>(
         &self,
-        source: &Source<'_>,
+        row_input: &RowInput<'_>,
         take: impl FnOnce(Scalar<'_>) -> T,
     ) -> Option<T> {
-        match (&self.node, source.value) {
+        match (&self.node, row_input.value) {
             (Node::Column(column), Stored::Row(row)) if !row.is_missing(*column) => {
-                self.with_scalar(source, take).ok()
+                self.with_scalar(row_input, take).ok()
             }
-            _ => self.eval_known(source).map(|value| take(value.scalar())),
+            _ => self.eval_known(row_input).map(|value| take(value.scalar())),
         }
     }
 
@@ -153,8 +155,8 @@ impl Expr {
     /// Begins an evaluation: checks the schema of the row, and spends the fixed steps. Returns the tree to
     /// evaluate.
     #[inline]
-    pub(super) fn admit(&self, source: &Source<'_>) -> std::result::Result<&Node, Fault> {
-        let schema = match source.value {
+    pub(super) fn admit(&self, row_input: &RowInput<'_>) -> std::result::Result<&Node, Fault> {
+        let schema = match row_input.value {
             Stored::Row(row) => Some(row.schema().id()),
             Stored::Plain(_) | Stored::Group(_) | Stored::Record(_) => None,
         };
@@ -162,7 +164,7 @@ impl Expr {
             return Err(Fault::Schema);
         }
 
-        source.spend(self.steps)?;
+        row_input.spend(self.steps)?;
         Ok(&self.node)
     }
 }

@@ -20,7 +20,7 @@ use super::{
     node::{Comparison, Node},
     record::{Demand, compare_fields},
     regex::Regex,
-    scope::Source,
+    scope::RowInput,
     set::ConstantSet,
     text::{Text, slice},
     time_format::TimeFormat,
@@ -110,59 +110,61 @@ impl Function {
     pub(super) fn call<'v>(
         &self,
         arguments: &mut [Value<'v>],
-        source: &Source<'_>,
+        row_input: &RowInput<'_>,
     ) -> Result<Value<'v>, Fault> {
         use Value::{Bool, Float, Int, Null, Str, Timestamp};
 
         match (self, arguments) {
             (Function::Math(function, first_type), arguments) => function.call(*first_type, arguments),
-            (Function::Text(function), arguments) => function.call(arguments, source),
-            (Function::Vector(function), arguments) => function.call(arguments, source),
+            (Function::Text(function), arguments) => function.call(arguments, row_input),
+            (Function::Vector(function), arguments) => function.call(arguments, row_input),
             (Function::Negate, [Int(number)]) => number.checked_neg().map(Int).ok_or(Fault::Overflow),
             (Function::Negate, [Float(number)]) => Ok(Float(-*number)),
 
             // Comparisons.
             (Function::In { set, negated }, [value]) => {
-                let is_found = set.contains(value, source)?;
+                let is_found = set.contains(value, row_input)?;
                 Ok(is_found.map_or(Null, |is_found| Bool(is_found != *negated)))
             }
             (Function::CompareFields(op), [left, right]) => {
-                Ok(compare_fields(*op, [&*left, &*right], source)?.map_or(Null, Bool))
+                Ok(compare_fields(*op, [&*left, &*right], row_input)?.map_or(Null, Bool))
             }
             (Function::IsDistinct { negated }, [left, right]) => {
                 // Unlike `=`, this takes two nulls for equal.
-                let is_equal = compared(Comparison::Equal, left, right, source)?;
+                let is_equal = compared(Comparison::Equal, left, right, row_input)?;
                 let is_distinct = !is_equal.unwrap_or_else(|| is_null(left) && is_null(right));
                 Ok(Bool(is_distinct != *negated))
             }
 
             // Searches in texts.
             (Function::Like { pattern, negated }, [Str(text)]) => {
-                Ok(Bool(pattern.matches(text, source)? != *negated))
+                Ok(Bool(pattern.matches(text, row_input)? != *negated))
             }
-            (Function::Matches(regex), [Str(text)]) => regex.matches(text, source).map(Bool),
-            (Function::RegexExtract(regex), [Str(text)]) => Ok(slice(text, regex.extract(text, source)?)),
-            (Function::Json(extraction), [Str(document)]) => extraction.call(document, source),
+            (Function::Matches(regex), [Str(text)]) => regex.matches(text, row_input).map(Bool),
+            (Function::RegexExtract(regex), [Str(text)]) => Ok(slice(text, regex.extract(text, row_input)?)),
+            (Function::Json(extraction), [Str(document)]) => extraction.call(document, row_input),
 
             // Conversions.
             (Function::Cast { from, to, or_null }, [value]) => {
-                match to.cast(mem::replace(value, Null), *from, source) {
+                match to.cast(mem::replace(value, Null), *from, row_input) {
                     Err(Fault::Cast(_) | Fault::Unit(_) | Fault::Overflow | INEXACT) if *or_null => Ok(Null),
                     cast => cast,
                 }
             }
-            (Function::Convert(demand), [value]) => demand.convert(mem::replace(value, Null), source),
+            (Function::Convert(demand), [value]) => demand.convert(mem::replace(value, Null), row_input),
             (Function::Epoch(unit), [Int(number)]) => {
                 unit.timestamp(*number).map(Timestamp).ok_or(calendar::OUT_OF_RANGE)
             }
             (Function::Epoch(unit), [Float(number)]) if !number.is_nan() => {
                 unit.timestamp_f64(*number).map(Timestamp).ok_or(calendar::OUT_OF_RANGE)
             }
-            (Function::Strptime { format, or_null }, [Str(text)]) => match format.parse(text, source) {
+            (Function::Strptime { format, or_null }, [Str(text)]) => match format.parse(text, row_input) {
                 Err(fault) if *or_null && fault.is_of_values() => Ok(Null),
                 parsed => parsed.map(Timestamp),
             },
-            (Function::Strftime(printer), [Timestamp(time)]) => Ok(Str(printer.print(*time, source)?.into())),
+            (Function::Strftime(printer), [Timestamp(time)]) => {
+                Ok(Str(printer.print(*time, row_input)?.into()))
+            }
 
             // The calendar.
             (Function::Extract(field), [Timestamp(time)]) => field.extract(*time),
@@ -170,11 +172,11 @@ impl Function {
                 unit.truncate(*time).map(Timestamp).ok_or(Fault::Overflow)
             }
             (Function::TruncateInZone { unit, known }, [Timestamp(time), Str(name)]) => {
-                calendar::in_zone(known.as_ref(), name, source, |zone| unit.truncate_in(zone, *time))
+                calendar::in_zone(known.as_ref(), name, row_input, |zone| unit.truncate_in(zone, *time))
                     .map(Timestamp)
             }
             (Function::AtTimeZone { known, is_local }, [Timestamp(time), Str(name)]) => {
-                calendar::in_zone(known.as_ref(), name, source, |zone| {
+                calendar::in_zone(known.as_ref(), name, row_input, |zone| {
                     calendar::at_time_zone(*time, zone, *is_local)
                 })
                 .map(Timestamp)

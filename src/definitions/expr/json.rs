@@ -10,7 +10,7 @@ use std::{borrow::Cow, fmt, ops::Range, sync::Arc};
 use serde::de::{Deserializer as _, MapAccess, SeqAccess, Visitor};
 use serde_json::{Deserializer, value::RawValue};
 
-use super::{eval::Fault, scope::Source, text::slice, value::Value};
+use super::{eval::Fault, scope::RowInput, text::slice, value::Value};
 
 const MALFORMED: Fault = Fault::Argument(&("a text is not JSON", "TRY(..) makes the result null instead"));
 const NO_ARRAY: Fault = Fault::Argument(&(
@@ -94,14 +94,18 @@ fn parse_selector(path: &str) -> Option<(Selector, &str)> {
 
 impl Extraction {
     /// Evaluates the function on a document. The result is null if the document has no value at the path.
-    pub(super) fn call<'v>(&self, document: &Cow<'v, str>, source: &Source<'_>) -> Result<Value<'v>, Fault> {
-        let Some(found) = self.find(document, source)? else { return Ok(Value::Null) };
+    pub(super) fn call<'v>(
+        &self,
+        document: &Cow<'v, str>,
+        row_input: &RowInput<'_>,
+    ) -> Result<Value<'v>, Fault> {
+        let Some(found) = self.find(document, row_input)? else { return Ok(Value::Null) };
         match (self.output, found.as_bytes()) {
-            (Output::Length, [b'[', ..]) => length(found, source).map(Value::Int),
+            (Output::Length, [b'[', ..]) => length(found, row_input).map(Value::Int),
             (Output::Length, _) => Err(NO_ARRAY),
             (Output::Text, b"null") => Ok(Value::Null),
             (Output::Text, [b'"', ..]) => {
-                spend_pass(found, source)?;
+                spend_pass(found, row_input)?;
                 let text: String = serde_json::from_str(found).map_err(|_| MALFORMED)?;
                 Ok(Value::Str(text.into()))
             }
@@ -110,12 +114,12 @@ impl Extraction {
     }
 
     /// Validates a document, and returns the slice of it that holds the value at the path.
-    fn find<'d>(&self, document: &'d str, source: &Source<'_>) -> Result<Option<&'d str>, Fault> {
-        spend_pass(document, source)?;
+    fn find<'d>(&self, document: &'d str, row_input: &RowInput<'_>) -> Result<Option<&'d str>, Fault> {
+        spend_pass(document, row_input)?;
         let mut value = serde_json::from_str::<&RawValue>(document).map_err(|_| MALFORMED)?.get();
 
         for selector in self.path.iter() {
-            let Some(child) = select(value, selector, source)? else { return Ok(None) };
+            let Some(child) = select(value, selector, row_input)? else { return Ok(None) };
             value = child;
         }
         Ok(Some(value))
@@ -124,18 +128,22 @@ impl Extraction {
 
 /// The child of `value` that a selector names. If several members have the name, the last one counts, as in
 /// PostgreSQL.
-fn select<'d>(value: &'d str, selector: &Selector, source: &Source<'_>) -> Result<Option<&'d str>, Fault> {
+fn select<'d>(
+    value: &'d str,
+    selector: &Selector,
+    row_input: &RowInput<'_>,
+) -> Result<Option<&'d str>, Fault> {
     let mut found = None;
     match (selector, value.as_bytes()) {
-        (Selector::Member(wanted), [b'{', ..]) => each_child(value, source, |name, child| {
+        (Selector::Member(wanted), [b'{', ..]) => each_child(value, row_input, |name, child| {
             if name == Some(wanted) {
                 found = Some(child);
             }
         })?,
         (&Selector::Element(index), [b'[', ..]) => {
-            let wanted = if index < 0 { index + length(value, source)? } else { index };
+            let wanted = if index < 0 { index + length(value, row_input)? } else { index };
             let mut position = 0;
-            each_child(value, source, |_, child| {
+            each_child(value, row_input, |_, child| {
                 if position == wanted {
                     found = Some(child);
                 }
@@ -148,19 +156,19 @@ fn select<'d>(value: &'d str, selector: &Selector, source: &Source<'_>) -> Resul
 }
 
 /// The number of elements of an array.
-fn length(array: &str, source: &Source<'_>) -> Result<i64, Fault> {
+fn length(array: &str, row_input: &RowInput<'_>) -> Result<i64, Fault> {
     let mut length = 0;
-    each_child(array, source, |_, _| length += 1)?;
+    each_child(array, row_input, |_, _| length += 1)?;
     Ok(length)
 }
 
 /// Visits the members of an object with their names, or the elements of an array.
 fn each_child<'d>(
     value: &'d str,
-    source: &Source<'_>,
+    row_input: &RowInput<'_>,
     mut visit: impl FnMut(Option<&str>, &'d str),
 ) -> Result<(), Fault> {
-    spend_pass(value, source)?;
+    spend_pass(value, row_input)?;
 
     let mut count = 0;
     let children = Children(|name: Option<&str>, child: &'d str| {
@@ -169,12 +177,12 @@ fn each_child<'d>(
     });
     Deserializer::from_str(value).deserialize_any(children).map_err(|_| MALFORMED)?;
 
-    source.spend(CHILD_STEPS * count)
+    row_input.spend(CHILD_STEPS * count)
 }
 
 /// Spends the steps of one pass over the text of a value.
-fn spend_pass(value: &str, source: &Source<'_>) -> Result<(), Fault> {
-    source.spend(PASS_STEPS + BYTE_STEPS * value.len())
+fn spend_pass(value: &str, row_input: &RowInput<'_>) -> Result<(), Fault> {
+    row_input.spend(PASS_STEPS + BYTE_STEPS * value.len())
 }
 
 /// The byte range of `part` within `whole`, of which it must be a slice.

@@ -14,7 +14,7 @@ use memchr::memmem;
 
 use super::{
     eval::Fault,
-    scope::Source,
+    scope::RowInput,
     text::{lower, lower_char},
 };
 
@@ -74,18 +74,18 @@ impl Pattern {
     ///
     /// The time is linear in the lengths of the text and the pattern, unless a `_` stands between literals:
     /// `%a_b%` is tried at every `a` of the text. The step budget bounds that case.
-    pub(super) fn matches(&self, text: &str, source: &Source<'_>) -> Result<bool, Fault> {
-        let text = if self.folded { Cow::Owned(lower(text, source)?) } else { Cow::Borrowed(text) };
+    pub(super) fn matches(&self, text: &str, row_input: &RowInput<'_>) -> Result<bool, Fault> {
+        let text = if self.folded { Cow::Owned(lower(text, row_input)?) } else { Cow::Borrowed(text) };
 
-        let Some(mut rest) = self.first.strip_from(&text, source)? else { return Ok(false) };
+        let Some(mut rest) = self.first.strip_from(&text, row_input)? else { return Ok(false) };
         let Some((last, between)) = self.others.split_last() else { return Ok(rest.is_empty()) };
 
         // Matching each part at its first occurrence leaves the most text for the parts after it.
         for part in between {
-            let Some(after) = part.find_in(rest, source)? else { return Ok(false) };
+            let Some(after) = part.find_in(rest, row_input)? else { return Ok(false) };
             rest = after;
         }
-        last.is_suffix_of(rest, source)
+        last.is_suffix_of(rest, row_input)
     }
 }
 
@@ -112,17 +112,17 @@ impl Part {
     }
 
     /// If `text` begins with this part, returns the text after it.
-    fn strip_from<'t>(&self, text: &'t str, source: &Source<'_>) -> Result<Option<&'t str>, Fault> {
+    fn strip_from<'t>(&self, text: &'t str, row_input: &RowInput<'_>) -> Result<Option<&'t str>, Fault> {
         match self.head.strip_from(text) {
-            Some(after) => self.strip_tail(after, source),
+            Some(after) => self.strip_tail(after, row_input),
             None => Ok(None),
         }
     }
 
     /// If `text` begins with the pieces that follow the head, returns the text after them.
-    fn strip_tail<'t>(&self, mut text: &'t str, source: &Source<'_>) -> Result<Option<&'t str>, Fault> {
+    fn strip_tail<'t>(&self, mut text: &'t str, row_input: &RowInput<'_>) -> Result<Option<&'t str>, Fault> {
         for piece in &self.tail {
-            source.spend(1 + piece.skip)?;
+            row_input.spend(1 + piece.skip)?;
             let Some(after) = piece.strip_from(text) else { return Ok(None) };
             text = after;
         }
@@ -130,18 +130,18 @@ impl Part {
     }
 
     /// The text after the first occurrence of this part.
-    fn find_in<'t>(&self, text: &'t str, source: &Source<'_>) -> Result<Option<&'t str>, Fault> {
+    fn find_in<'t>(&self, text: &'t str, row_input: &RowInput<'_>) -> Result<Option<&'t str>, Fault> {
         // The leading `_` match any characters, so they only move the place where the search begins.
         let Piece { skip, literal } = &self.head;
         let mut unsearched = skipped(text, *skip);
         while let Some(haystack) = unsearched {
             let found = memmem::find(haystack.as_bytes(), literal.as_bytes());
-            source.spend(SEARCH_STEPS)?;
-            source.scan(found.unwrap_or(haystack.len()))?;
+            row_input.spend(SEARCH_STEPS)?;
+            row_input.scan(found.unwrap_or(haystack.len()))?;
             let Some(offset) = found else { return Ok(None) };
 
             let candidate = &haystack[offset..];
-            if let Some(after) = self.strip_tail(&candidate[literal.len()..], source)? {
+            if let Some(after) = self.strip_tail(&candidate[literal.len()..], row_input)? {
                 return Ok(Some(after));
             }
 
@@ -153,15 +153,15 @@ impl Part {
 
     /// Whether `text` ends with this part. A part has a fixed number of characters, so there is only one
     /// place to try.
-    fn is_suffix_of(&self, text: &str, source: &Source<'_>) -> Result<bool, Fault> {
+    fn is_suffix_of(&self, text: &str, row_input: &RowInput<'_>) -> Result<bool, Fault> {
         let chars: usize = std::iter::once(&self.head).chain(&self.tail).map(Piece::chars).sum();
-        source.spend(2 * chars)?;
+        row_input.spend(2 * chars)?;
         if chars == 0 {
             return Ok(true);
         }
 
         let Some((start, _)) = text.char_indices().nth_back(chars - 1) else { return Ok(false) };
-        Ok(self.strip_from(&text[start..], source)?.is_some())
+        Ok(self.strip_from(&text[start..], row_input)?.is_some())
     }
 }
 
@@ -196,7 +196,7 @@ mod tests {
     /// Whether the text matches, and the steps that it takes to see it.
     fn run(pattern: &Pattern, text: &str) -> (Result<bool, Fault>, u64) {
         let steps = StepBudget::for_row();
-        let matches = pattern.matches(text, &Source::plain(&[], KeyRef::I64(0), &steps));
+        let matches = pattern.matches(text, &RowInput::plain(&[], KeyRef::I64(0), &steps));
         (matches, steps.spent())
     }
 

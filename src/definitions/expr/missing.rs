@@ -12,7 +12,7 @@
 //! logic: a result that is not a fault is the same for all values that the missing ones could have had.
 
 use super::{
-    Source, Value,
+    RowInput, Value,
     eval::{Fault, apply, eval, test_general, test_threshold},
     node::Node,
     scope::Stored,
@@ -20,23 +20,23 @@ use super::{
 
 /// Evaluates `node`, and fails with [`Fault::Missing`] if it is a column whose value is missing, or if it
 /// gives NaN.
-pub(super) fn eval_strictly<'v>(node: &'v Node, source: &Source<'v>) -> Result<Value<'v>, Fault> {
+pub(super) fn eval_strictly<'v>(node: &'v Node, row_input: &RowInput<'v>) -> Result<Value<'v>, Fault> {
     if let Node::Column(column) = node
-        && let Stored::Row(row) = &source.value
+        && let Stored::Row(row) = &row_input.value
         && row.lacks(*column)
     {
         return Err(Fault::Missing);
     }
 
-    match apply(node, source)? {
+    match apply(node, row_input)? {
         Value::Float(number) if number.is_nan() => Err(Fault::Missing),
         value => Ok(value),
     }
 }
 
 /// `MISSING(node)`.
-pub(super) fn is_missing(node: &Node, source: &Source<'_>) -> Result<bool, Fault> {
-    match eval(node, &source.strict()) {
+pub(super) fn is_missing(node: &Node, row_input: &RowInput<'_>) -> Result<bool, Fault> {
+    match eval(node, &row_input.strict()) {
         Ok(_) => Ok(false),
         Err(Fault::Missing) => Ok(true),
         Err(fault) => Err(fault),
@@ -48,33 +48,33 @@ pub(super) fn is_missing(node: &Node, source: &Source<'_>) -> Result<bool, Fault
 /// This can be known where the value of the condition is not. `NULL AND x` is false or null depending on `x`,
 /// but it is not true even if `x` is missing.
 #[inline]
-pub(super) fn is_true(condition: &Node, source: &Source<'_>) -> Result<bool, Fault> {
-    has_truth(condition, true, source)
+pub(super) fn is_true(condition: &Node, row_input: &RowInput<'_>) -> Result<bool, Fault> {
+    has_truth(condition, true, row_input)
 }
 
 /// Whether the condition `node` has the value `truth`. A null has neither value.
 #[inline(always)]
-fn has_truth(node: &Node, truth: bool, source: &Source<'_>) -> Result<bool, Fault> {
-    match test_threshold(node, source) {
+fn has_truth(node: &Node, truth: bool, row_input: &RowInput<'_>) -> Result<bool, Fault> {
+    match test_threshold(node, row_input) {
         Some(found) => Ok(found == truth),
-        None => has_truth_general(node, truth, source),
+        None => has_truth_general(node, truth, row_input),
     }
 }
 
 /// [`has_truth`] without its fast path.
-fn has_truth_general(node: &Node, truth: bool, source: &Source<'_>) -> Result<bool, Fault> {
+fn has_truth_general(node: &Node, truth: bool, row_input: &RowInput<'_>) -> Result<bool, Fault> {
     match (node, truth) {
-        (Node::Not(operand), _) => has_truth(operand, !truth, source),
+        (Node::Not(operand), _) => has_truth(operand, !truth, row_input),
         // `OR` is true if any operand is true, and `AND` is false if any is false.
         (Node::Or(operands), true) | (Node::And(operands), false) => {
-            any(operands, source, |operand| has_truth(operand, truth, source))
+            any(operands, row_input, |operand| has_truth(operand, truth, row_input))
         }
         // `AND` is true if all operands are true, and `OR` is false if all are false.
         (Node::And(operands), true) | (Node::Or(operands), false) => {
-            let any_differs = any(operands, source, |operand| Ok(!has_truth(operand, truth, source)?))?;
+            let any_differs = any(operands, row_input, |operand| Ok(!has_truth(operand, truth, row_input)?))?;
             Ok(!any_differs)
         }
-        _ => Ok(test_general(node, source)? == Some(truth)),
+        _ => Ok(test_general(node, row_input)? == Some(truth)),
     }
 }
 
@@ -85,7 +85,7 @@ fn has_truth_general(node: &Node, truth: bool, source: &Source<'_>) -> Result<bo
 #[inline]
 pub(super) fn any(
     operands: &[Node],
-    source: &Source<'_>,
+    row_input: &RowInput<'_>,
     mut decides: impl FnMut(&Node) -> Result<bool, Fault>,
 ) -> Result<bool, Fault> {
     let mut deferred = None;
@@ -96,7 +96,7 @@ pub(super) fn any(
             // `Missing` replaces an earlier fault. The missing operand might have decided the result, so an
             // enclosing `TRY` must not get a fault that it would turn into null.
             Err(Fault::Missing) => deferred = Some(Fault::Missing),
-            Err(fault) if source.is_strict && fault != Fault::Steps => deferred = deferred.or(Some(fault)),
+            Err(fault) if row_input.is_strict && fault != Fault::Steps => deferred = deferred.or(Some(fault)),
             Err(fault) => return Err(fault),
         }
     }
@@ -114,9 +114,9 @@ pub(super) fn any(
 /// ignored.
 pub(super) fn check_skipped<'n>(
     operands: impl IntoIterator<Item = &'n Node>,
-    source: &Source<'_>,
+    row_input: &RowInput<'_>,
 ) -> Result<(), Fault> {
-    if !source.is_strict {
+    if !row_input.is_strict {
         return Ok(());
     }
 
@@ -124,7 +124,7 @@ pub(super) fn check_skipped<'n>(
         if matches!(operand, Node::Constant(_)) {
             continue;
         }
-        if let Err(fault @ (Fault::Missing | Fault::Steps)) = eval(operand, source) {
+        if let Err(fault @ (Fault::Missing | Fault::Steps)) = eval(operand, row_input) {
             return Err(fault);
         }
     }

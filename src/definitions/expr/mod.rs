@@ -72,10 +72,10 @@ pub use periodic::Periodicity;
 pub use predicate::Predicate;
 pub use program::{BatchRow, LaneMask, MAX_LANES, Machine, Output, Program};
 pub use record::{Argument, FieldPath, Part, RecordExpr, Step};
-pub use scope::{Scope, Source};
+pub use scope::{RowInput, Scope};
 pub use select::{Direction, Grouping, Select, SelectContext, Staged};
 pub use statement::{ParsedSelect, Statement};
-pub use steps::{MAX_ROW_STEPS, StepBudget, TURN_STEPS};
+pub use steps::{MAX_ROW_STEPS, SLICE_STEPS, StepBudget};
 pub use update::Update;
 pub use value::Value;
 

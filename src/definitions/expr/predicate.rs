@@ -7,7 +7,7 @@
 use embergrid_types::{Error, Result, shown_name};
 
 use super::{
-    Expr, Periodicity, Scope, Source,
+    Expr, Periodicity, RowInput, Scope,
     eval::test,
     function::Function,
     missing,
@@ -54,8 +54,11 @@ impl Predicate {
     ///
     /// # Errors
     /// Those of [`Expr::eval`].
-    pub fn test(&self, source: &Source<'_>) -> Result<Option<bool>> {
-        self.0.admit(source).and_then(|node| test(node, source)).map_err(|fault| fault.explain(self.text()))
+    pub fn test(&self, row_input: &RowInput<'_>) -> Result<Option<bool>> {
+        self.0
+            .admit(row_input)
+            .and_then(|node| test(node, row_input))
+            .map_err(|fault| fault.explain(self.text()))
     }
 
     /// Whether it is true, and neither false nor null.
@@ -63,18 +66,18 @@ impl Predicate {
     /// # Errors
     /// Those of [`Expr::eval`].
     #[inline]
-    pub fn matches(&self, source: &Source<'_>) -> Result<bool> {
+    pub fn matches(&self, row_input: &RowInput<'_>) -> Result<bool> {
         self.0
-            .admit(source)
-            .and_then(|node| missing::is_true(node, source))
+            .admit(row_input)
+            .and_then(|node| missing::is_true(node, row_input))
             .map_err(|fault| fault.explain(self.text()))
     }
 
     /// Whether it is true as a rule. `None` if it fails, or depends on a
     /// [missing](embergrid_base::row::RowRef::is_missing) value. Tests compare compiled rules with this.
     #[cfg(test)]
-    pub(super) fn test_rule(&self, source: &Source<'_>) -> Option<bool> {
-        self.0.admit(source).and_then(|node| missing::is_true(node, &source.strict())).ok()
+    pub(super) fn test_rule(&self, row_input: &RowInput<'_>) -> Option<bool> {
+        self.0.admit(row_input).and_then(|node| missing::is_true(node, &row_input.strict())).ok()
     }
 
     /// Whether it calls `MISSING`.

@@ -20,7 +20,7 @@ use regex_syntax::ast::{
     parse::ParserBuilder,
 };
 
-use super::{eval::Fault, function::Function, node::Node, scope::Source};
+use super::{eval::Fault, function::Function, node::Node, scope::RowInput};
 
 /// The most memory for all regular expressions of one expression, update or statement, in bytes.
 pub(super) const MAX_BYTES: usize = 64 << 10;
@@ -108,15 +108,15 @@ impl Regex {
     }
 
     /// Whether any part of the text matches.
-    pub(super) fn matches(&self, text: &str, source: &Source<'_>) -> Result<bool, Fault> {
-        source.spend(self.steps(text))?;
+    pub(super) fn matches(&self, text: &str, row_input: &RowInput<'_>) -> Result<bool, Fault> {
+        row_input.spend(self.steps(text))?;
         Ok(self.machine.is_match(&mut self.machine.create_cache(), text))
     }
 
     /// The byte range of the chosen group in the first match, or an empty range without a match. It is always
     /// a valid range of `text`, so the caller can slice by it.
-    pub(super) fn extract(&self, text: &str, source: &Source<'_>) -> Result<Range<usize>, Fault> {
-        source.spend(self.steps(text))?;
+    pub(super) fn extract(&self, text: &str, row_input: &RowInput<'_>) -> Result<Range<usize>, Fault> {
+        row_input.spend(self.steps(text))?;
 
         let mut captures = self.machine.create_captures();
         self.machine.captures(&mut self.machine.create_cache(), text, &mut captures);

@@ -1,6 +1,7 @@
-//! The environment of an expression: a [`Scope`] when it is compiled, and a [`Source`] when it is evaluated.
+//! The environment of an expression: a [`Scope`] when it is compiled, and a [`RowInput`] when it is
+//! evaluated.
 //!
-//! The scope has the names that the expression may use. The `Source` has the values behind those names,
+//! The scope has the names that the expression may use. The `RowInput` has the values behind those names,
 //! usually a row with its key, and the step budget that bounds the work for that row.
 
 use embergrid_base::row::{MAX_ROW_BYTES, Parameters, RowRef, Scalar, Schema};
@@ -56,7 +57,7 @@ impl<'s> Scope<'s> {
 
 /// The input of one evaluation: usually a row and its key.
 #[derive(Clone, Copy, Debug)]
-pub struct Source<'a> {
+pub struct RowInput<'a> {
     pub(super) value: Stored<'a>,
     pub(super) key: KeyRef<'a>,
     /// The values that a query has computed for the row outside of its expressions, such as predictions.
@@ -80,37 +81,43 @@ pub(super) enum Stored<'a> {
     Record(&'a [Argument<'a>]),
 }
 
-impl<'a> Source<'a> {
+impl<'a> RowInput<'a> {
     /// A row of a feature map, read with the schema that the expression was parsed for.
     pub fn row(row: RowRef<'a>, key: KeyRef<'a>, steps: &'a StepBudget) -> Self {
-        Source { value: Stored::Row(row), key, attached: &[], steps, is_strict: false }
+        RowInput { value: Stored::Row(row), key, attached: &[], steps, is_strict: false }
     }
 
     /// The same row, with a value for each [attachment](super::Attachment) of its query.
     #[must_use]
     pub fn with_attached(self, attached: &'a [Value<'a>]) -> Self {
-        Source { attached, ..self }
+        RowInput { attached, ..self }
     }
 
     /// The same row for strict evaluation, in which missing values propagate.
     pub(super) fn strict(self) -> Self {
-        Source { is_strict: true, ..self }
+        RowInput { is_strict: true, ..self }
     }
 
     /// A value of a plain map.
     pub fn plain(value: &'a [u8], key: KeyRef<'a>, steps: &'a StepBudget) -> Self {
-        Source { value: Stored::Plain(value), key, attached: &[], steps, is_strict: false }
+        RowInput { value: Stored::Plain(value), key, attached: &[], steps, is_strict: false }
     }
 
     /// A group of a query: the values of its keys, then those of its aggregates. A group has no `__key`, so a
     /// dummy stands in.
     pub fn group(values: &'a [Scalar<'a>], steps: &'a StepBudget) -> Self {
-        Source { value: Stored::Group(values), key: KeyRef::I64(0), attached: &[], steps, is_strict: false }
+        RowInput { value: Stored::Group(values), key: KeyRef::I64(0), attached: &[], steps, is_strict: false }
     }
 
     /// The fields of a record, which has no `__key` either.
     pub(super) fn record(fields: &'a [Argument<'a>], steps: &'a StepBudget) -> Self {
-        Source { value: Stored::Record(fields), key: KeyRef::I64(0), attached: &[], steps, is_strict: false }
+        RowInput {
+            value: Stored::Record(fields),
+            key: KeyRef::I64(0),
+            attached: &[],
+            steps,
+            is_strict: false,
+        }
     }
 
     /// The row; `None` for a plain value, a group or a record.

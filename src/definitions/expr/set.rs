@@ -6,7 +6,7 @@ use std::{cmp::Ordering, mem::discriminant};
 use super::{
     eval::{Fault, is_null, order},
     node::{Comparand, Node},
-    scope::Source,
+    scope::RowInput,
     steps::StepBudget,
     value::Value,
 };
@@ -46,7 +46,7 @@ impl ConstantSet {
         // Sort with the comparison that the search uses. It asks for a step budget, but there is no row to
         // charge.
         let unlimited = StepBudget::new(u64::MAX);
-        let no_row = Source::group(&[], &unlimited);
+        let no_row = RowInput::group(&[], &unlimited);
         values.sort_unstable_by(|a, b| order(a, b, &no_row).ok().flatten().unwrap_or(Ordering::Equal));
         Ok(ConstantSet { values: values.into(), has_null })
     }
@@ -57,12 +57,16 @@ impl ConstantSet {
     }
 
     /// `value IN (..)`, in three-valued logic: `None` is null.
-    pub(super) fn contains(&self, value: &Value<'_>, source: &Source<'_>) -> Result<Option<bool>, Fault> {
+    pub(super) fn contains(
+        &self,
+        value: &Value<'_>,
+        row_input: &RowInput<'_>,
+    ) -> Result<Option<bool>, Fault> {
         // `slice::binary_search_by` cannot be used, because a comparison may fail or be null.
         let mut rest = &self.values[..];
         while let (before, [middle, after @ ..]) = rest.split_at(rest.len() / 2) {
-            source.spend(PROBE_STEPS)?;
-            match order(value, middle, source)? {
+            row_input.spend(PROBE_STEPS)?;
+            match order(value, middle, row_input)? {
                 Some(Ordering::Less) => rest = before,
                 Some(Ordering::Greater) => rest = after,
                 Some(Ordering::Equal) => return Ok(Some(true)),

@@ -11,7 +11,7 @@ use std::cell::Cell;
 pub const MAX_ROW_STEPS: u64 = 4_000_000;
 /// The length of a time slice: the steps that a thread spends before it lets other work run. They take about
 /// a millisecond.
-pub const TURN_STEPS: u64 = 1_000_000;
+pub const SLICE_STEPS: u64 = 1_000_000;
 
 /// The work that may still be done, in steps of about a nanosecond.
 #[derive(Debug)]

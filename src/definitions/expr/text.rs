@@ -13,7 +13,7 @@ use super::{
     network,
     node::Node,
     record::Demand,
-    scope::{Source, check_length},
+    scope::{RowInput, check_length},
     steps::StepBudget,
     value::{Type, Value},
 };
@@ -98,16 +98,20 @@ impl Text {
             })
             .collect();
         let steps = StepBudget::for_row();
-        self.call(&values, &Source::group(&[], &steps))?;
+        self.call(&values, &RowInput::group(&[], &steps))?;
         Ok(())
     }
 
     /// Computes the function, which is null if an argument is.
-    pub(super) fn call<'v>(self, arguments: &[Value<'v>], source: &Source<'_>) -> Result<Value<'v>, Fault> {
+    pub(super) fn call<'v>(
+        self,
+        arguments: &[Value<'v>],
+        row_input: &RowInput<'_>,
+    ) -> Result<Value<'v>, Fault> {
         use Value::{Bool, Bytes, Int, Str};
 
         let bytes: usize = arguments.iter().filter_map(Value::as_bytes).map(<[u8]>::len).sum();
-        source.spend(self.steps(bytes))?;
+        row_input.spend(self.steps(bytes))?;
 
         Ok(match (self, arguments) {
             (Text::Hash, [value]) if let Some(bytes) = value.as_bytes() => Int(hash(bytes)),
@@ -116,11 +120,11 @@ impl Text {
             (Text::Left, [Str(text), Int(count)]) => slice(text, 0..offset(text, *count)),
             (Text::Length, [Str(text)]) => Int(text.chars().count() as i64),
             (Text::Length, [Bytes(bytes)]) => Int(bytes.len() as i64),
-            (Text::Lower, [Str(text)]) => Str(lower(text, source)?.into()),
+            (Text::Lower, [Str(text)]) => Str(lower(text, row_input)?.into()),
             (Text::Ltrim | Text::Rtrim | Text::Trim, [Str(text)]) => slice(text, self.trim(text, " ")),
             (Text::Ltrim | Text::Rtrim | Text::Trim, [Str(text), Str(set)]) => {
                 // Each character of the text may be searched for in the whole set.
-                source.scan(text.len().saturating_mul(set.len()))?;
+                row_input.scan(text.len().saturating_mul(set.len()))?;
                 slice(text, self.trim(text, set))
             }
             (Text::Md5, [value]) if let Some(bytes) = value.as_bytes() => {
@@ -131,7 +135,9 @@ impl Text {
                 Some(start) => Int(text[..start].chars().count() as i64 + 1),
                 None => Int(0),
             },
-            (Text::Replace, [Str(text), Str(from), Str(to)]) => Str(replace(text, from, to, source)?.into()),
+            (Text::Replace, [Str(text), Str(from), Str(to)]) => {
+                Str(replace(text, from, to, row_input)?.into())
+            }
             // The next arm counts back from the end by negating the count. For 0 it would keep the whole
             // text.
             (Text::Right, [Str(text), Int(0)]) => slice(text, 0..0),
@@ -139,12 +145,12 @@ impl Text {
                 slice(text, offset(text, count.saturating_neg())..text.len())
             }
             (Text::SplitPart, [Str(text), Str(delimiter), Int(number)]) => {
-                slice(text, split_part(text, delimiter, *number, source)?)
+                slice(text, split_part(text, delimiter, *number, row_input)?)
             }
             (Text::Substr, [Str(text), Int(start)]) => slice(text, substr(text, *start, i64::MAX)?),
             (Text::Substr, [Str(text), Int(start), Int(count)]) => slice(text, substr(text, *start, *count)?),
             (Text::Upper, [Str(text)]) => {
-                Str(change_case(text, str::to_ascii_uppercase, upper_char, source)?.into())
+                Str(change_case(text, str::to_ascii_uppercase, upper_char, row_input)?.into())
             }
             _ => Value::Null,
         })
@@ -204,14 +210,14 @@ fn substr(text: &str, start: i64, count: i64) -> Result<Range<usize>, Fault> {
 }
 
 /// The number of times that `part` occurs without overlap; 0 if it is empty.
-fn occurrences(text: &str, part: &str, source: &Source<'_>) -> Result<usize, Fault> {
+fn occurrences(text: &str, part: &str, row_input: &RowInput<'_>) -> Result<usize, Fault> {
     if part.is_empty() {
         return Ok(0);
     }
 
     let mut count = 0;
     for _ in text.matches(part) {
-        source.spend(MATCH_STEPS)?;
+        row_input.spend(MATCH_STEPS)?;
         count += 1;
     }
     Ok(count)
@@ -219,7 +225,12 @@ fn occurrences(text: &str, part: &str, source: &Source<'_>) -> Result<usize, Fau
 
 /// The byte range of the part with this number, counted from 1, or from the end if it is negative. The range
 /// is empty if there is no such part.
-fn split_part(text: &str, delimiter: &str, number: i64, source: &Source<'_>) -> Result<Range<usize>, Fault> {
+fn split_part(
+    text: &str,
+    delimiter: &str,
+    number: i64,
+    row_input: &RowInput<'_>,
+) -> Result<Range<usize>, Fault> {
     if number == 0 {
         return Err(Fault::Argument(&(
             "SPLIT_PART is asked for part 0",
@@ -227,7 +238,7 @@ fn split_part(text: &str, delimiter: &str, number: i64, source: &Source<'_>) -> 
         )));
     }
 
-    let delimiters = occurrences(text, delimiter, source)?;
+    let delimiters = occurrences(text, delimiter, row_input)?;
     let parts = delimiters as i64 + 1;
     let wanted = if number > 0 { number - 1 } else { parts + number };
     let Ok(wanted) = usize::try_from(wanted) else { return Ok(0..0) };
@@ -245,18 +256,18 @@ fn split_part(text: &str, delimiter: &str, number: i64, source: &Source<'_>) -> 
     Ok(0..0)
 }
 
-fn replace(text: &str, from: &str, to: &str, source: &Source<'_>) -> Result<String, Fault> {
+fn replace(text: &str, from: &str, to: &str, row_input: &RowInput<'_>) -> Result<String, Fault> {
     // The result may be far longer than the arguments, so its length is checked before it is allocated.
-    let count = occurrences(text, from, source)?;
+    let count = occurrences(text, from, row_input)?;
     let length = (text.len() - count * from.len()).saturating_add(count.saturating_mul(to.len()));
     check_length(length)?;
 
-    source.scan(length)?;
+    row_input.scan(length)?;
     Ok(text.replacen(from, to, count))
 }
 
-pub(super) fn lower(text: &str, source: &Source<'_>) -> Result<String, Fault> {
-    change_case(text, str::to_ascii_lowercase, lower_char, source)
+pub(super) fn lower(text: &str, row_input: &RowInput<'_>) -> Result<String, Fault> {
+    change_case(text, str::to_ascii_lowercase, lower_char, row_input)
 }
 
 /// Changes the case of a text: all at once with `map_ascii` if it is ASCII, and otherwise with `map_char`.
@@ -264,9 +275,9 @@ fn change_case(
     text: &str,
     map_ascii: fn(&str) -> String,
     map_char: fn(char) -> char,
-    source: &Source<'_>,
+    row_input: &RowInput<'_>,
 ) -> Result<String, Fault> {
-    source.convert(text)?;
+    row_input.convert(text)?;
     let changed = if text.is_ascii() { map_ascii(text) } else { text.chars().map(map_char).collect() };
 
     // A character may take more bytes in its other case.

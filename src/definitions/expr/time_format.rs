@@ -9,7 +9,7 @@ use jiff::fmt::strtime::BrokenDownTime;
 use super::{
     calendar::{self, EPOCH},
     eval::Fault,
-    scope::Source,
+    scope::RowInput,
     value::Type,
 };
 
@@ -73,9 +73,9 @@ impl TimeFormat {
     }
 
     /// Reads a time, to the millisecond.
-    pub(super) fn parse(&self, text: &str, source: &Source<'_>) -> Result<Timestamp, Fault> {
+    pub(super) fn parse(&self, text: &str, row_input: &RowInput<'_>) -> Result<Timestamp, Fault> {
         for format in &self.alternatives {
-            source.spend(PARSE_STEPS + 4 * (format.len() + text.len()))?;
+            row_input.spend(PARSE_STEPS + 4 * (format.len() + text.len()))?;
             let Ok(mut parts) = BrokenDownTime::parse(format, text.trim()) else { continue };
 
             let reading = clock_reading(&mut parts).map_err(|_| MISMATCH)?;
@@ -83,7 +83,7 @@ impl TimeFormat {
                 (Some(offset), _) => {
                     calendar::in_range(Timestamp(reading.0 - i64::from(offset.seconds()) * 1_000))
                 }
-                (None, Some(zone)) => calendar::to_instant(reading, &calendar::zone_of_row(zone, source)?),
+                (None, Some(zone)) => calendar::to_instant(reading, &calendar::zone_of_row(zone, row_input)?),
                 (None, None) => calendar::in_range(reading),
             };
         }

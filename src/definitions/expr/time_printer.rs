@@ -6,7 +6,7 @@
 use embergrid_types::{Timestamp, check_expression_length};
 use jiff::fmt::strtime;
 
-use super::{calendar, eval::Fault, scope::Source};
+use super::{calendar, eval::Fault, scope::RowInput};
 
 const UNPRINTABLE: Fault =
     Fault::Argument(&("a time has no text of this format", "write its year with `%Y`"));
@@ -51,8 +51,8 @@ impl TimePrinter {
     }
 
     /// The text of a time in UTC.
-    pub(super) fn print(&self, time: Timestamp, source: &Source<'_>) -> Result<String, Fault> {
-        source.spend(BYTE_STEPS * self.format.len())?;
+    pub(super) fn print(&self, time: Timestamp, row_input: &RowInput<'_>) -> Result<String, Fault> {
+        row_input.spend(BYTE_STEPS * self.format.len())?;
         strtime::format(&self.format, calendar::civil(time)?).map_err(|_| UNPRINTABLE)
     }
 }

@@ -11,7 +11,7 @@ use embergrid_types::{Error, KeyRef, Result, SchemaId};
 use sqlparser::ast;
 
 use super::{
-    Expr, Predicate, Scope, Source, StepBudget,
+    Expr, Predicate, RowInput, Scope, StepBudget,
     cast::Target,
     compile::{compile, converted},
     parse,
@@ -126,9 +126,9 @@ impl Update {
         }
 
         let steps = StepBudget::for_row();
-        let source = Source::row(row, key, &steps);
+        let row_input = RowInput::row(row, key, &steps);
         if let Some(condition) = &self.condition
-            && !condition.matches(&source)?
+            && !condition.matches(&row_input)?
         {
             return Err(Error::conflict("the row does not satisfy the condition of the update")
                 .hint("nothing was changed"));
@@ -142,7 +142,7 @@ impl Update {
             }
         }
         for assignment in &self.assignments {
-            let value: Value<'_> = assignment.value.eval(&source)?;
+            let value: Value<'_> = assignment.value.eval(&row_input)?;
             builder
                 .set(assignment.column, value.scalar())
                 .map_err(|error| error.within(format_args!("SET {}", assignment.name)))?;

@@ -9,7 +9,7 @@ use pulp::{Arch, Simd, WithSimd, bytemuck::pod_read_unaligned};
 use super::{
     cast::narrow,
     eval::Fault,
-    scope::Source,
+    scope::RowInput,
     value::{Type, Value},
 };
 
@@ -47,10 +47,14 @@ pub(super) fn constant(bytes: Vec<u8>) -> (Value<'static>, Type) {
 
 impl VectorFunction {
     /// Computes the function, which is null if an argument is.
-    pub(super) fn call(self, arguments: &[Value<'_>], source: &Source<'_>) -> Result<Value<'static>, Fault> {
+    pub(super) fn call(
+        self,
+        arguments: &[Value<'_>],
+        row_input: &RowInput<'_>,
+    ) -> Result<Value<'static>, Fault> {
         Ok(match (self, arguments) {
             (VectorFunction::Distance(distance), [Value::Vector(a), Value::Vector(b)]) => {
-                source.scan(a.len() + b.len())?;
+                row_input.scan(a.len() + b.len())?;
                 distance.between(a.as_chunks().0, b.as_chunks().0).map_or(Value::Null, Value::Float)
             }
             (VectorFunction::Element, [Value::Vector(vector), Value::Int(index)]) => {

@@ -69,16 +69,16 @@ fn max_bytes(series: &Series, plan: &SeriesPlan, lateness_ms: i64, entities: usi
         if matches!(feature.kind, Kind::Str | Kind::Bytes) { MAX_SAMPLE_BYTES } else { size_of::<f64>() };
     // A traced sample also holds its provenance, a tag for each entity. The lengths of the provenance and of
     // such a sample may take two bytes each.
-    let origin = if series.is_traced { 3 + entities * size_of::<Tag>() } else { 0 };
+    let provenance = if series.is_traced { 3 + entities * size_of::<Tag>() } else { 0 };
 
     if series.is_of_labels {
-        return ledger::max_bytes(series, max_tiles(&timeline, reach_ms), origin + value_bytes);
+        return ledger::max_bytes(series, max_tiles(&timeline, reach_ms), provenance + value_bytes);
     }
 
     // Beyond their exact events, `first` and `last` keep as many values as there would be tiles.
     let values_bytes = |reach_ms| {
         let values = timeline.max_exact() + max_tiles(&timeline, reach_ms);
-        values * (time_bytes + 1 + origin + value_bytes)
+        values * (time_bytes + 1 + provenance + value_bytes)
     };
     match series.kind {
         SeriesKind::Times | SeriesKind::Numbers | SeriesKind::Decayed { .. } => {
@@ -91,7 +91,7 @@ fn max_bytes(series: &Series, plan: &SeriesPlan, lateness_ms: i64, entities: usi
         SeriesKind::Last => values_bytes(lateness_ms),
         SeriesKind::Sequence { n } => {
             // The length of an event takes up to two bytes, and the marker of a gap less than one more event.
-            let event_bytes = time_bytes + 2 + origin + feature.kind.fixed_bytes().unwrap_or(0) / n;
+            let event_bytes = time_bytes + 2 + provenance + feature.kind.fixed_bytes().unwrap_or(0) / n;
             (sequence::max_events(&timeline, n) + 1) * event_bytes
         }
         SeriesKind::Set => {

@@ -18,8 +18,8 @@ use embergrid_types::{Error, KeyKind, Result, SchemaId, cold_sort_by_key};
 use super::{
     EntityKind, Layout, Plan,
     layout::{Series, SeriesKind},
-    origin::{copies_text, origin_of},
     plan::{FeaturePlan, SeriesPlan},
+    provenance::{copies_text, provenance_of},
     timeline::EXACT_RECENT_EVENTS,
 };
 use crate::expr::{Expr, Predicate, Scope};
@@ -214,7 +214,7 @@ impl Plan {
             // A copied text is traced (stored with its provenance) even if no column holds that provenance
             // yet: the map may gain other entities, and the format of a series cannot change then.
             let is_traced =
-                copies_text(group[0].feature, schema) || origin_of(schema, group[0].column).is_some();
+                copies_text(group[0].feature, schema) || provenance_of(schema, group[0].column).is_some();
 
             cold_sort_by_key(&mut group, |located| located.feature.window_ms);
             let mut windows_ms: Vec<i64> = group.iter().map(|located| located.feature.window_ms).collect();
@@ -239,7 +239,7 @@ impl Plan {
             });
             let features = group.iter().map(|&Located { feature, column, .. }| FeaturePlan {
                 column,
-                origin: origin_of(schema, column),
+                provenance: provenance_of(schema, column),
                 kind: schema.columns()[column].kind,
                 aggregate: (!feature.of.is_empty()).then_some(feature.aggregate),
                 arguments: feature.arguments,
@@ -257,7 +257,7 @@ impl Plan {
 
         let retired = (0..schema.columns().len())
             .filter(|column| rolling.is_retired(&schema.columns()[*column].name))
-            .flat_map(|column| std::iter::once(column).chain(origin_of(schema, column)));
+            .flat_map(|column| std::iter::once(column).chain(provenance_of(schema, column)));
         let active = series.iter().flat_map(|series| &series.features).flat_map(FeaturePlan::columns);
         Ok(Plan {
             columns: active.chain(retired).collect(),

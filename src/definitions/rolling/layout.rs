@@ -36,7 +36,7 @@ pub(super) struct Series {
     pub(super) keep: usize,
     /// Whether its events are labels, which can be taken back: it is a [ledger](super::ledger) then.
     pub(super) is_of_labels: bool,
-    /// Whether each sample begins with its [provenance](super::origin), by which an erasure finds it.
+    /// Whether each sample begins with its [provenance](super::provenance), by which an erasure finds it.
     pub(super) is_traced: bool,
     /// The type by which `first`, `last` and `sequence` sort the values of one time; none if those keep the
     /// order of their arrival.

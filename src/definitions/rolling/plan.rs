@@ -25,11 +25,11 @@ use super::{
     layout::SeriesKind,
     ledger,
     numbers::{Scan, Summary},
-    origin, quantile, sequence, set,
+    provenance, quantile, sequence, set,
     timeline::{Timeline, Window, push_section},
     values,
 };
-use crate::expr::{Expr, Predicate, Source};
+use crate::expr::{Expr, Predicate, RowInput};
 
 /// The earliest event time, the year 1. The bound keeps sums and differences of times and windows from
 /// overflowing.
@@ -79,7 +79,7 @@ pub(super) struct SeriesPlan {
 pub(super) struct FeaturePlan {
     pub(super) column: usize,
     /// The hidden column for the [provenance](origin) of its value, if it has one.
-    pub(super) origin: Option<usize>,
+    pub(super) provenance: Option<usize>,
     pub(super) kind: Kind,
     /// None counts the events, whatever their values.
     pub(super) aggregate: Option<Aggregate>,
@@ -186,7 +186,7 @@ impl Plan {
     /// `invalid` if `of` fails on the row, the steps run out, or a value for `first` or `last` is too long.
     pub fn event(
         &self,
-        row: &Source<'_>,
+        row: &RowInput<'_>,
         time: Timestamp,
         is_replaced: bool,
         failed: &mut dyn FnMut(usize),
@@ -198,7 +198,7 @@ impl Plan {
     /// [`Plan::event`].
     pub fn partial_event(
         &self,
-        row: &Source<'_>,
+        row: &RowInput<'_>,
         time: Timestamp,
         series: Range<usize>,
         failed: &mut dyn FnMut(usize),
@@ -211,7 +211,7 @@ impl Plan {
     /// Packs an event with samples for the series in `taken`. The other series skip it.
     fn pack_event(
         &self,
-        row: &Source<'_>,
+        row: &RowInput<'_>,
         time: Timestamp,
         is_replaced: bool,
         taken: Range<usize>,
@@ -227,15 +227,19 @@ impl Plan {
         }
 
         // The row's provenance is computed at most once, for the first series that stores it.
-        let mut packed_origin = None;
+        let mut packed_provenance = None;
         for (series, packing) in self.series.iter().zip(&self.layout.series).take(taken.end).skip(taken.start)
         {
-            let origin = if packing.is_traced {
-                Some(packed_origin.get_or_insert_with(|| origin::of_row(&self.entities, row)).as_slice())
+            let provenance = if packing.is_traced {
+                Some(
+                    packed_provenance
+                        .get_or_insert_with(|| provenance::of_row(&self.entities, row))
+                        .as_slice(),
+                )
             } else {
                 None
             };
-            if let Err(error) = series.sample(row, origin, packing.is_of_labels, &mut event, failed) {
+            if let Err(error) = series.sample(row, provenance, packing.is_of_labels, &mut event, failed) {
                 // Prefer to name a feature that reads the value over a plain count that shares its series.
                 let reads_value = series.features.iter().find(|feature| feature.aggregate.is_some());
                 let column = reads_value.unwrap_or(&series.features[0]).column;
@@ -255,7 +259,7 @@ impl Plan {
         state: WindowState<'a>,
         ready: usize,
         Timestamp(until): Timestamp,
-        row: Option<&Source<'_>>,
+        row: Option<&RowInput<'_>>,
     ) -> Features<'a> {
         let state = state.at(until);
         let mut features = Features::with_capacity(self.columns.len());
@@ -286,7 +290,7 @@ impl Plan {
         (state, layout): (WindowState<'a>, &'a Layout),
         ready: usize,
         event: Event<'_>,
-        row: &Source<'_>,
+        row: &RowInput<'_>,
     ) -> (Features<'a>, Vec<u8>) {
         debug_assert_eq!(*layout, *self.layout);
         let until = event.time();
@@ -331,14 +335,14 @@ impl Plan {
     }
 
     /// The columns that hold the provenance of its active features.
-    pub fn origin_columns(&self) -> impl Iterator<Item = usize> + '_ {
-        self.series.iter().flat_map(|series| &series.features).filter_map(|feature| feature.origin)
+    pub fn provenance_columns(&self) -> impl Iterator<Item = usize> + '_ {
+        self.series.iter().flat_map(|series| &series.features).filter_map(|feature| feature.provenance)
     }
 
     /// The columns that the provenance is computed from; none if no feature stores it.
-    pub(crate) fn origin_inputs(&self) -> impl Iterator<Item = usize> + '_ {
-        let has_origins = self.origin_columns().next().is_some();
-        let entities: &[EntityKind] = if has_origins { &self.entities } else { &[] };
+    pub(crate) fn provenance_inputs(&self) -> impl Iterator<Item = usize> + '_ {
+        let has_provenance = self.provenance_columns().next().is_some();
+        let entities: &[EntityKind] = if has_provenance { &self.entities } else { &[] };
         entities.iter().flat_map(EntityKind::columns)
     }
 
@@ -404,7 +408,7 @@ impl SeriesPlan {
     ///
     /// If the condition fails, as on a division by zero, the row is not selected and `failed` gets the column
     /// of each feature. Running out of evaluation steps is an error instead, because all series share them.
-    fn selects(&self, row: &Source<'_>, failed: &mut dyn FnMut(usize)) -> Result<bool> {
+    fn selects(&self, row: &RowInput<'_>, failed: &mut dyn FnMut(usize)) -> Result<bool> {
         let Some(condition) = &self.condition else { return Ok(true) };
         match condition.matches(row) {
             Err(_) if !row.steps().is_exhausted() => {
@@ -417,12 +421,12 @@ impl SeriesPlan {
         }
     }
 
-    /// Appends to `event` what this series takes from a row. `origin` is the row's packed provenance, if the
-    /// series stores it.
+    /// Appends to `event` what this series takes from a row. `provenance` is the row's packed provenance, if
+    /// the series stores it.
     fn sample(
         &self,
-        row: &Source<'_>,
-        origin: Option<&[u8]>,
+        row: &RowInput<'_>,
+        provenance: Option<&[u8]>,
         is_label: bool,
         event: &mut Vec<u8>,
         failed: &mut dyn FnMut(usize),
@@ -433,8 +437,8 @@ impl SeriesPlan {
         }
 
         match (self.kind, self.of.first()) {
-            (SeriesKind::Sequence { .. }, _) => return self.sample_elements(row, origin, event),
-            (_, Some(expr)) => return self.sample_value(expr, row, origin, is_label, event),
+            (SeriesKind::Sequence { .. }, _) => return self.sample_elements(row, provenance, event),
+            (_, Some(expr)) => return self.sample_value(expr, row, provenance, is_label, event),
             // A series of numbers may go on counting events after the features of its values are retired.
             (SeriesKind::Numbers, None) => push_sample(event, Some(&f64::NAN.to_le_bytes())),
             // A decayed count is kept as a series in which every event has the number 1.
@@ -445,10 +449,15 @@ impl SeriesPlan {
     }
 
     /// Appends the sample of a sequence.
-    fn sample_elements(&self, row: &Source<'_>, origin: Option<&[u8]>, event: &mut Vec<u8>) -> Result<()> {
+    fn sample_elements(
+        &self,
+        row: &RowInput<'_>,
+        provenance: Option<&[u8]>,
+        event: &mut Vec<u8>,
+    ) -> Result<()> {
         let mut sample = Vec::with_capacity(self.of.len() * size_of::<f32>());
-        if let Some(origin) = origin {
-            push_section(&mut sample, |sample| sample.extend_from_slice(origin));
+        if let Some(provenance) = provenance {
+            push_section(&mut sample, |sample| sample.extend_from_slice(provenance));
         }
         for expr in &self.of {
             sample.extend(expr.with_scalar(row, sequence::element)?);
@@ -462,8 +471,8 @@ impl SeriesPlan {
     fn sample_value(
         &self,
         expr: &Expr,
-        row: &Source<'_>,
-        origin: Option<&[u8]>,
+        row: &RowInput<'_>,
+        provenance: Option<&[u8]>,
         is_label: bool,
         event: &mut Vec<u8>,
     ) -> Result<()> {
@@ -483,8 +492,8 @@ impl SeriesPlan {
                 #[inline(always)]
                 |packed| match packed {
                     Some(packed) if packed.len() > MAX_SAMPLE_BYTES => too_long = Some(packed.len()),
-                    Some(packed) if let Some(origin) = origin => write_sample(event, |sample| {
-                        push_section(sample, |sample| sample.extend_from_slice(origin));
+                    Some(packed) if let Some(provenance) = provenance => write_sample(event, |sample| {
+                        push_section(sample, |sample| sample.extend_from_slice(provenance));
                         sample.extend_from_slice(packed);
                     }),
                     _ => push_sample(event, packed),
@@ -493,7 +502,7 @@ impl SeriesPlan {
         })?;
 
         let Some(bytes) = too_long else { return Ok(()) };
-        if is_label && origin.is_some() {
+        if is_label && provenance.is_some() {
             // Refusing the label would let a payer prevent a chargeback by paying with an overlong value. The
             // label is accepted, and its value is missing, like an erased one.
             push_sample(event, Some(&[]));
@@ -509,7 +518,7 @@ impl SeriesPlan {
         &self,
         timeline: &Timeline<'a>,
         until: i64,
-        row: Option<&Source<'_>>,
+        row: Option<&RowInput<'_>>,
         out: &mut Features<'a>,
     ) {
         if timeline.series.is_of_labels {
@@ -566,7 +575,7 @@ impl SeriesPlan {
     /// hash of the row's value.
     pub(super) fn is_unseen(
         &self,
-        row: &Source<'_>,
+        row: &RowInput<'_>,
         lacks: impl FnOnce(&[u8]) -> Option<bool>,
     ) -> Option<Scalar<'static>> {
         let expr = self.of.first()?;
@@ -592,25 +601,25 @@ impl FeaturePlan {
 
     /// The feature's column, followed by that of its provenance, if it has one.
     pub(super) fn columns(&self) -> impl Iterator<Item = usize> {
-        std::iter::once(self.column).chain(self.origin)
+        std::iter::once(self.column).chain(self.provenance)
     }
 
     /// Adds the value of `first` or `last` and its provenance to `out`, given the sample that the window has.
     /// An empty window gives null, and an erased value is missing.
     #[inline(always)]
     pub(super) fn push_copy<'a>(&self, sample: Option<&'a [u8]>, is_traced: bool, out: &mut Features<'a>) {
-        let (origin, value) = match sample {
+        let (provenance, value) = match sample {
             Some(sample) if is_traced => {
-                let Some((origin, value)) = origin::split(sample) else { return };
-                (Scalar::Bytes(origin), Some(value))
+                let Some((provenance, value)) = provenance::split(sample) else { return };
+                (Scalar::Bytes(provenance), Some(value))
             }
             untraced => (Scalar::Null, untraced),
         };
 
         let value = value.and_then(|value| values::unpack(value, self.kind));
         out.push(self.column, value.unwrap_or(Scalar::Null));
-        if let Some(column) = self.origin {
-            out.push(column, origin);
+        if let Some(column) = self.provenance {
+            out.push(column, provenance);
         }
     }
 

@@ -13,8 +13,8 @@ use embergrid_base::{
 use super::{
     Features,
     features::Assembled,
-    origin::{self, Tag},
     plan::FeaturePlan,
+    provenance::{self, Tag},
     timeline::{Sample, Timeline, Window},
     values,
 };
@@ -92,10 +92,10 @@ fn assemble(samples: &[&[u8]], is_traced: bool, bytes: usize, pad: f32) -> Optio
     let mut free = &mut elements[..];
     let mut tags = Vec::new();
     for sample in samples {
-        let (origin, values) = if is_traced { origin::split(sample)? } else { (&[][..], *sample) };
+        let (provenance, values) = if is_traced { provenance::split(sample)? } else { (&[][..], *sample) };
         let start = free.len().checked_sub(values.len())?;
         free.split_off_mut(start..)?.copy_from_slice(values);
-        tags.extend(Tag::unpack(origin));
+        tags.extend(Tag::unpack(provenance));
     }
 
     tags.sort_unstable();
@@ -127,10 +127,10 @@ pub(super) fn read(
 
     let is_traced = timeline.series.is_traced;
     let bytes = feature.kind.fixed_bytes().unwrap_or(0);
-    if let Some((elements, origin)) = assemble(&samples, is_traced, bytes, pad.unwrap_or(0.0)) {
+    if let Some((elements, provenance)) = assemble(&samples, is_traced, bytes, pad.unwrap_or(0.0)) {
         out.push_assembled(feature.column, Assembled::Vector(elements));
-        if let Some(column) = feature.origin {
-            out.push_assembled(column, Assembled::Bytes(origin));
+        if let Some(column) = feature.provenance {
+            out.push_assembled(column, Assembled::Bytes(provenance));
         }
     }
 }

@@ -12,7 +12,7 @@ use embergrid_types::Timestamp;
 
 use super::{
     layout::SeriesKind,
-    origin::{self, Tag},
+    provenance::{self, Tag},
     timeline::{Sample, Timeline, Window, push_section, push_value, take_section},
 };
 
@@ -115,7 +115,7 @@ pub(super) fn fold<'a>(
 pub(super) fn erase(timeline: &Timeline<'_>, is_erased: &mut dyn FnMut(Tag) -> bool, out: &mut Vec<u8>) {
     let mut rest = timeline.bytes;
     while let Some(Sample { time, value }) = take(timeline, &mut rest) {
-        push(Sample { time, value: origin::unless_erased(value, is_erased) }, timeline, out);
+        push(Sample { time, value: provenance::unless_erased(value, is_erased) }, timeline, out);
     }
 }
 
@@ -145,8 +145,9 @@ pub(super) fn take_merged<'a>(
 #[cold]
 fn is_less<'a>(timeline: &Timeline<'_>, new: &'a [u8], mut packed: &'a [u8]) -> Option<bool> {
     let kind = timeline.series.sorts_ties_as?;
-    let value_of =
-        |sample: &'a [u8]| Some(if timeline.series.is_traced { origin::split(sample)?.1 } else { sample });
+    let value_of = |sample: &'a [u8]| {
+        Some(if timeline.series.is_traced { provenance::split(sample)?.1 } else { sample })
+    };
     let new = value_of(new)?;
     let stored = value_of(take(timeline, &mut packed)?.value)?;
 

@@ -47,7 +47,7 @@ pub(super) fn cast_like(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
 }
 
 /// A numeric type that converts to every other with Rust's `as`.
-trait Source:
+trait Numeric:
     Copy
     + AsPrimitive<f32>
     + AsPrimitive<f64>
@@ -63,7 +63,7 @@ trait Source:
 }
 
 macro_rules! sources {
-    ($($type:ty),*) => { $(impl Source for $type {})* };
+    ($($type:ty),*) => { $(impl Numeric for $type {})* };
 }
 
 sources!(f32, f64, i64, i32, i16, i8, u64, u32, u16, u8);
@@ -103,13 +103,13 @@ fn widened(data: &[f16]) -> Vec<f32> {
 }
 
 /// Converts each element with `as`.
-fn each<T: Source + AsPrimitive<U>, U: Copy + 'static>(data: &[T]) -> Vec<U> {
+fn each<T: Numeric + AsPrimitive<U>, U: Copy + 'static>(data: &[T]) -> Vec<U> {
     data.iter().map(|value| value.as_()).collect()
 }
 
 /// Casts floats as a C compiler does: a narrow integer type is reached through a wider one, so the value
 /// wraps.
-fn floats<T: Source + Into<f64>>(data: &[T], to: DType) -> Option<Data> {
+fn floats<T: Numeric + Into<f64>>(data: &[T], to: DType) -> Option<Data> {
     match to {
         DType::I16 | DType::I8 | DType::U16 | DType::U8 => integers(&each::<T, i32>(data), to),
         DType::U32 => integers(&each::<T, i64>(data), to),
@@ -125,7 +125,7 @@ fn floats<T: Source + Into<f64>>(data: &[T], to: DType) -> Option<Data> {
     }
 }
 
-fn integers<T: Source + Display>(data: &[T], to: DType) -> Option<Data> {
+fn integers<T: Numeric + Display>(data: &[T], to: DType) -> Option<Data> {
     match to {
         DType::Str => Some(Data::Str(data.iter().map(T::to_string).collect())),
         _ => numbers(data, to),
@@ -133,7 +133,7 @@ fn integers<T: Source + Display>(data: &[T], to: DType) -> Option<Data> {
 }
 
 /// Casts to a numeric type or to `bool`. Returns `None` for any other target.
-fn numbers<T: Source>(data: &[T], to: DType) -> Option<Data> {
+fn numbers<T: Numeric>(data: &[T], to: DType) -> Option<Data> {
     Some(match to {
         DType::F32 => Data::F32(each(data)),
         DType::F64 => Data::F64(each(data)),

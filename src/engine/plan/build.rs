@@ -13,7 +13,7 @@ use super::{
         graph::{Graph, ValueId},
         operators::{Refusal, Spec, WeightCache, compile},
     },
-    Constant, Plan, Routine, Source, Step,
+    ArgumentLocation, Constant, Plan, Routine, Step,
 };
 
 /// The state of slot allocation for one graph.
@@ -93,7 +93,7 @@ pub(crate) fn routine(graph: &Graph, options: &Options, cache: &WeightCache) -> 
 fn constants(tensors: Vec<Arc<Tensor>>, steps: &[Step]) -> Vec<Constant> {
     let mut is_for_burn = vec![false; tensors.len()];
     for source in steps.iter().filter(|step| step.kernel.is_on_burn()).flat_map(|step| &step.sources) {
-        if let Source::Constant(index) = source {
+        if let ArgumentLocation::Constant(index) = source {
             is_for_burn[*index as usize] = true;
         }
     }
@@ -113,23 +113,23 @@ impl Builder<'_> {
         })
     }
 
-    fn constant(&mut self, id: ValueId, tensor: &Arc<Tensor>) -> Source {
+    fn constant(&mut self, id: ValueId, tensor: &Arc<Tensor>) -> ArgumentLocation {
         let constants = &mut self.constants;
-        Source::Constant(*self.numbers.entry(id).or_insert_with(|| {
+        ArgumentLocation::Constant(*self.numbers.entry(id).or_insert_with(|| {
             constants.push(Arc::clone(tensor));
             constants.len() as u32 - 1
         }))
     }
 
     /// Resolves a node's inputs to sources. A slot is freed after its last use.
-    fn sources(&mut self, inputs: &[Option<ValueId>]) -> Vec<Source> {
+    fn sources(&mut self, inputs: &[Option<ValueId>]) -> Vec<ArgumentLocation> {
         let mut sources = Vec::with_capacity(inputs.len());
         for input in inputs {
-            sources.push(input.map_or(Source::Absent, |id| self.source(id)));
+            sources.push(input.map_or(ArgumentLocation::Absent, |id| self.source(id)));
         }
 
         for (source, input) in sources.iter().zip(inputs) {
-            if let (Source::Slot(slot, true), Some(id)) = (source, input) {
+            if let (ArgumentLocation::Slot(slot, true), Some(id)) = (source, input) {
                 self.places.remove(id);
                 self.free.push(*slot);
             }
@@ -138,7 +138,7 @@ impl Builder<'_> {
     }
 
     /// Resolves one read of a value, and counts it against the value's remaining uses.
-    fn source(&mut self, id: ValueId) -> Source {
+    fn source(&mut self, id: ValueId) -> ArgumentLocation {
         if let Some(tensor) = self.graph.constant(id) {
             let tensor = Arc::clone(tensor);
             return self.constant(id, &tensor);
@@ -147,8 +147,8 @@ impl Builder<'_> {
         let reads = &mut self.reads[id.index()];
         *reads = reads.saturating_sub(1);
         match self.places.get(&id) {
-            Some(slot) => Source::Slot(*slot, *reads == 0),
-            None => Source::Absent,
+            Some(slot) => ArgumentLocation::Slot(*slot, *reads == 0),
+            None => ArgumentLocation::Absent,
         }
     }
 
@@ -160,7 +160,7 @@ impl Builder<'_> {
         Some(slot)
     }
 
-    fn outputs(&mut self) -> Vec<Source> {
+    fn outputs(&mut self) -> Vec<ArgumentLocation> {
         let ids: Vec<_> = self.graph.outputs.iter().map(|output| Some(output.value)).collect();
         self.sources(&ids)
     }

@@ -171,7 +171,7 @@ impl Constant {
 
 /// The source of an argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Source {
+pub(crate) enum ArgumentLocation {
     /// A slot, and whether this is the last use of its value.
     Slot(u32, bool),
     Constant(u32),
@@ -192,7 +192,7 @@ pub(crate) struct Run<'r> {
 pub(crate) struct Args<'r, 'a> {
     pub(super) slots: &'r mut [Slot<'a>],
     pub(super) constants: &'r [Constant],
-    pub(super) sources: &'r [Source],
+    pub(super) sources: &'r [ArgumentLocation],
     pub(super) run: Run<'r>,
 }
 
@@ -243,7 +243,7 @@ impl<'r> Args<'r, '_> {
 
     /// The bytes that taking an argument copies: none at its last use.
     fn copied_bytes(&mut self, index: usize) -> Result<usize, Reason> {
-        if matches!(self.sources.get(index), Some(Source::Slot(_, true))) {
+        if matches!(self.sources.get(index), Some(ArgumentLocation::Slot(_, true))) {
             return Ok(0);
         }
         self.to_host()?;
@@ -257,14 +257,14 @@ impl<'r> Args<'r, '_> {
 
     /// Whether argument `index` is given.
     pub(crate) fn has(&self, index: usize) -> bool {
-        !matches!(self.sources.get(index), None | Some(Source::Absent))
+        !matches!(self.sources.get(index), None | Some(ArgumentLocation::Absent))
     }
 
     /// Brings all arguments into host memory.
     #[allow(clippy::wrong_self_convention, reason = "the usual name for this transfer")]
     pub(crate) fn to_host(&mut self) -> Result<(), Reason> {
         for source in self.sources {
-            if let Source::Slot(slot, _) = source {
+            if let ArgumentLocation::Slot(slot, _) = source {
                 self.slots[*slot as usize].to_host()?;
             }
         }
@@ -274,13 +274,13 @@ impl<'r> Args<'r, '_> {
     /// The argument, if it is in host memory.
     pub(crate) fn host_view(&self, index: usize) -> Option<TensorView<'_>> {
         match *self.sources.get(index)? {
-            Source::Slot(slot, _) => match &self.slots[slot as usize] {
+            ArgumentLocation::Slot(slot, _) => match &self.slots[slot as usize] {
                 Slot::Borrowed(view) => Some(*view),
                 Slot::Host(tensor) => Some(tensor.view()),
                 Slot::Device(_) | Slot::Empty => None,
             },
-            Source::Constant(index) => Some(self.constants[index as usize].tensor().view()),
-            Source::Absent => None,
+            ArgumentLocation::Constant(index) => Some(self.constants[index as usize].tensor().view()),
+            ArgumentLocation::Absent => None,
         }
     }
 
@@ -316,7 +316,7 @@ impl<'r> Args<'r, '_> {
             return Ok(SmallVec::from_slice(view.shape()));
         }
         match self.sources.get(index) {
-            Some(Source::Slot(slot, _)) => match &self.slots[*slot as usize] {
+            Some(ArgumentLocation::Slot(slot, _)) => match &self.slots[*slot as usize] {
                 Slot::Device(tensor) => Ok(SmallVec::from_slice(tensor.shape())),
                 _ => Err(format!("input {index} is not computed")),
             },
@@ -328,15 +328,17 @@ impl<'r> Args<'r, '_> {
     pub(crate) fn dtype(&self, index: usize) -> Result<DType, Reason> {
         let missing = || format!("input {index} is missing");
         match self.sources.get(index) {
-            Some(Source::Slot(slot, _)) => self.slots[*slot as usize].dtype().ok_or_else(missing),
-            Some(Source::Constant(constant)) => Ok(self.constants[*constant as usize].tensor().dtype()),
+            Some(ArgumentLocation::Slot(slot, _)) => self.slots[*slot as usize].dtype().ok_or_else(missing),
+            Some(ArgumentLocation::Constant(constant)) => {
+                Ok(self.constants[*constant as usize].tensor().dtype())
+            }
             _ => Err(missing()),
         }
     }
 
     /// Takes the argument as an owned host tensor: moved at its last use, otherwise copied.
     pub(crate) fn take(&mut self, index: usize) -> Result<Tensor, Reason> {
-        if let Some(Source::Slot(slot, true)) = self.sources.get(index) {
+        if let Some(ArgumentLocation::Slot(slot, true)) = self.sources.get(index) {
             let slot = &mut self.slots[*slot as usize];
             slot.to_host()?;
             if let Slot::Host(_) = slot
@@ -346,7 +348,7 @@ impl<'r> Args<'r, '_> {
             }
         }
 
-        if let Some(Source::Slot(slot, _)) = self.sources.get(index) {
+        if let Some(ArgumentLocation::Slot(slot, _)) = self.sources.get(index) {
             self.slots[*slot as usize].to_host()?;
         }
         Ok(self.view(index)?.to_tensor())
@@ -360,11 +362,11 @@ impl<'r> Args<'r, '_> {
     /// The argument as a shared host tensor; `None` if it is absent.
     fn shared(&mut self, index: usize) -> Result<Option<Arc<Tensor>>, Reason> {
         match self.sources.get(index) {
-            None | Some(Source::Absent) => Ok(None),
-            Some(Source::Constant(constant)) => {
+            None | Some(ArgumentLocation::Absent) => Ok(None),
+            Some(ArgumentLocation::Constant(constant)) => {
                 Ok(Some(Arc::clone(&self.constants[*constant as usize].tensor)))
             }
-            Some(Source::Slot(..)) => self.take(index).map(|tensor| Some(Arc::new(tensor))),
+            Some(ArgumentLocation::Slot(..)) => self.take(index).map(|tensor| Some(Arc::new(tensor))),
         }
     }
 }

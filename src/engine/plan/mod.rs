@@ -12,7 +12,7 @@ mod run;
 mod slot;
 
 pub(super) use build::{build, routine};
-pub(super) use kernel::{Args, BurnCall, Constant, Kernel, Source};
+pub(super) use kernel::{Args, ArgumentLocation, BurnCall, Constant, Kernel};
 pub(super) use operands::Operands;
 pub(super) use run::evaluate;
 pub(super) use slot::{Output, Reason, Slot};
@@ -35,7 +35,7 @@ struct Step {
     operator: String,
     kernel: Kernel,
     /// The location of each argument.
-    sources: Vec<Source>,
+    sources: Vec<ArgumentLocation>,
     /// The slot of each output; `None` if it is unused.
     targets: Vec<Option<u32>>,
 }
@@ -53,5 +53,5 @@ pub(super) struct Routine {
     steps: Vec<Step>,
     /// The number of slots that a run needs; the first ones hold the inputs.
     slots: usize,
-    outputs: Vec<Source>,
+    outputs: Vec<ArgumentLocation>,
 }

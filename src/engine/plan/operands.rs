@@ -5,7 +5,7 @@
 
 use std::ops::RangeBounds;
 
-use super::{Args, Reason, Slot, Source};
+use super::{Args, ArgumentLocation, Reason, Slot};
 use crate::{
     Tensor, budget,
     device::{Device, DeviceTensor, Fault},
@@ -24,9 +24,11 @@ impl<'r, 'a> Operands<'_, 'r, 'a> {
     pub(crate) fn get(&mut self, index: usize) -> Result<DeviceTensor, Fault> {
         DeviceTensor::check(self.device, &self.args.shape(index)?, self.args.dtype(index)?)?;
         let slot = match self.args.sources[index] {
-            Source::Slot(slot, _) => &mut self.args.slots[slot as usize],
-            Source::Constant(constant) => return self.args.constants[constant as usize].on(self.device),
-            Source::Absent => return Err(format!("input {index} is missing").into()),
+            ArgumentLocation::Slot(slot, _) => &mut self.args.slots[slot as usize],
+            ArgumentLocation::Constant(constant) => {
+                return self.args.constants[constant as usize].on(self.device);
+            }
+            ArgumentLocation::Absent => return Err(format!("input {index} is missing").into()),
         };
 
         let tensor = match std::mem::replace(slot, Slot::Empty) {
@@ -52,7 +54,7 @@ impl<'r, 'a> Operands<'_, 'r, 'a> {
     /// Moves these arguments to host memory, where shapes, axes and indices are read and validated.
     pub(crate) fn on_host(&mut self, indices: impl RangeBounds<usize>) -> Result<&Args<'r, 'a>, Reason> {
         for (index, source) in self.args.sources.iter().enumerate() {
-            if let Source::Slot(slot, _) = source
+            if let ArgumentLocation::Slot(slot, _) = source
                 && indices.contains(&index)
             {
                 self.args.slots[*slot as usize].to_host()?;

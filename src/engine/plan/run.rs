@@ -18,7 +18,7 @@ use super::{
         Error, Tensor, TensorView,
         budget::{self, Budget},
     },
-    Constant, Kernel, Output, Plan, RanOn, Reason, Routine, Source,
+    ArgumentLocation, Constant, Kernel, Output, Plan, RanOn, Reason, Routine,
     kernel::{Args, Run},
     slot::Slot,
 };
@@ -31,13 +31,13 @@ pub(crate) fn evaluate(kernel: &Kernel, inputs: &[Option<Arc<Tensor>>]) -> Resul
 
     let mut number = 0;
     let source = |input: &Option<Arc<Tensor>>| match input {
-        None => Source::Absent,
+        None => ArgumentLocation::Absent,
         Some(_) => {
             number += 1;
-            Source::Constant(number - 1)
+            ArgumentLocation::Constant(number - 1)
         }
     };
-    let sources: Vec<Source> = inputs.iter().map(source).collect();
+    let sources: Vec<ArgumentLocation> = inputs.iter().map(source).collect();
 
     let outputs = kernel.call(&mut Args { slots: &mut [], constants: &constants, sources: &sources, run })?;
     outputs.into_iter().map(Output::into_host).collect()
@@ -110,7 +110,7 @@ impl Routine {
 
             // Drop the arguments whose last use this was.
             for source in &step.sources {
-                if let Source::Slot(slot, true) = source {
+                if let ArgumentLocation::Slot(slot, true) = source {
                     slots[*slot as usize] = Slot::Empty;
                 }
             }
@@ -133,7 +133,7 @@ impl Routine {
         }
 
         let fail = |reason| Error::Run { node: self.place(self.steps.len()), reason };
-        let output = |source: &Source| {
+        let output = |source: &ArgumentLocation| {
             Args { slots: &mut slots, constants: &self.constants, sources: &[*source], run }
                 .give(0)
                 .map_err(fail)

@@ -197,7 +197,7 @@ impl Grid {
 
         let work = if table == MapId::WATERMARKS {
             JobWork::RestoreRows(table, rows)
-        } else if table == owner || table == owner.marks() {
+        } else if table == owner || table == owner.delivery_watermarks() {
             if table == owner
                 && let Some(schema) = map.map.schema()
             {

@@ -10,24 +10,24 @@ use rustix::time::{ClockId, clock_gettime};
 /// container was suspended: a lease must not survive a suspend (protocol rule 15).
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
-    origin_us: u64,
+    start_us: u64,
 }
 
 impl Clock {
     /// A clock whose durations count from now.
     pub fn start() -> Self {
-        Clock { origin_us: boottime_us() }
+        Clock { start_us: boottime_us() }
     }
 
     /// A clock whose durations count from the last beat, the common tick of the periodic timers. Deadlines at
     /// multiples of [`embergrid_net::BEAT`] then coincide with a beat.
     pub(super) fn start_on_beat() -> Self {
-        Clock { origin_us: boottime_us().saturating_sub(embergrid_net::since_beat().as_micros() as u64) }
+        Clock { start_us: boottime_us().saturating_sub(embergrid_net::since_beat().as_micros() as u64) }
     }
 
     /// Microseconds since the start.
     pub fn mono_us(&self) -> u64 {
-        boottime_us().saturating_sub(self.origin_us)
+        boottime_us().saturating_sub(self.start_us)
     }
 
     /// Sleeps until [`Clock::mono_us`] reaches `due_us`.

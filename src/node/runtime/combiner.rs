@@ -27,7 +27,7 @@ pub(super) trait Owner {
 /// The approximate time for which one sender handles messages before it defers the rest. Other work on its
 /// thread, including the node's beacons, waits meanwhile. A limit in messages allowed stalls of 100 ms on
 /// slow CPUs.
-const TURN_US: u64 = 1_000;
+const SLICE_US: u64 = 1_000;
 
 /// A mailbox and its owner.
 #[derive(Debug)]
@@ -124,7 +124,7 @@ impl<O: Owner> Combiner<O> {
     }
 
     /// Drains the mailbox unless another thread is doing so. Defers the messages that remain after
-    /// [`TURN_US`].
+    /// [`SLICE_US`].
     pub(super) fn drain(&self) {
         let mut until_us = None;
         // Checked again after unlocking: a sender may have posted a message and found the owner locked.
@@ -135,7 +135,7 @@ impl<O: Owner> Combiner<O> {
                 owner.handle(batch);
 
                 let now_us = self.clock.mono_us();
-                if now_us >= *until_us.get_or_insert(now_us + TURN_US) {
+                if now_us >= *until_us.get_or_insert(now_us + SLICE_US) {
                     // Unlock first, or the woken task would find the owner locked and sleep until the next
                     // message.
                     drop(owned);

@@ -46,8 +46,8 @@ impl Connection {
         Connection { grid, number, is_on_peer_thread, outbox, sorted }
     }
 
-    /// Hands operations to the workers of their partitions, leaving the vector empty. `origin.tag` comes back
-    /// with the answer; `origin.connection` is filled in here.
+    /// Hands operations to the workers of their partitions, leaving the vector empty. `reply_to.tag` comes
+    /// back with the answer; `reply_to.connection` is filled in here.
     pub fn submit(&mut self, requests: &mut Vec<(PartitionId, Box<Request>)>) {
         let may_defer = self.is_on_peer_thread && requests.len() > 1;
         self.sort(requests);
@@ -88,7 +88,7 @@ impl Connection {
     fn sort(&mut self, requests: &mut Vec<(PartitionId, Box<Request>)>) {
         let shared = &self.grid.inner.shared;
         for (partition, mut request) in requests.drain(..) {
-            request.origin.connection = self.number;
+            request.reply_to.connection = self.number;
             self.sorted[shared.worker_of(partition)].push(Input::Request(partition, request).into());
         }
     }

@@ -13,14 +13,14 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use embergrid_base::row::Patch;
 use embergrid_catalog::Invocation;
 use embergrid_core::{
-    partition::{Op, Origin, Outcome, PutMode, Request, Ttl, View},
+    partition::{Op, Outcome, PutMode, ReplyTo, Request, Ttl, View},
     worker::{Forward, Primaries},
 };
 use embergrid_definitions::expr::Update;
 use embergrid_net::{Call, Net, Raw};
 use embergrid_types::{
-    CatalogVersion, Error, Fingerprint, Key, MapId, NodeId, Now, PartitionId, PlacementVersion, Precedence,
-    RequestId, Result, RowVersion, Timestamp, Turn,
+    BatchRank, CatalogVersion, Error, Fingerprint, Key, MapId, NodeId, Now, PartitionId, PlacementVersion,
+    Precedence, RequestId, Result, RowVersion, Timestamp,
 };
 use serde::{Deserialize, Serialize};
 use tokio::{sync::mpsc, task::JoinSet, time::timeout};
@@ -63,7 +63,7 @@ struct Packed {
     /// The time left until the client's deadline. The monotonic clocks of two nodes are not comparable.
     left_us: Option<u64>,
     precedence: Precedence,
-    turns: Vec<Turn>,
+    ranks: Vec<BatchRank>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -114,13 +114,13 @@ fn calls(grid: &Grid, forwards: Vec<Forward>) -> Vec<Outgoing> {
     let mut open = BTreeMap::new();
 
     for Forward { to, partition, placement, request } in forwards {
-        let origin = request.origin;
+        let reply_to = request.reply_to;
         let packed = Packed::pack(partition, *request, now_us);
         let call = open.entry(to).or_insert_with(|| Outgoing::new(to, catalog));
         if call.bytes > 0 && call.bytes + packed.bytes() > CALL_BYTES {
             full.push(std::mem::replace(call, Outgoing::new(to, catalog)));
         }
-        call.add(placement, origin, packed);
+        call.add(placement, reply_to, packed);
     }
 
     full.extend(open.into_values());
@@ -131,19 +131,19 @@ fn calls(grid: &Grid, forwards: Vec<Forward>) -> Vec<Outgoing> {
 struct Outgoing {
     to: NodeId,
     bytes: usize,
-    origins: Vec<Origin>,
+    reply_addresses: Vec<ReplyTo>,
     forwarded: Forwarded,
 }
 
 impl Outgoing {
     fn new(to: NodeId, catalog: CatalogVersion) -> Self {
         let forwarded = Forwarded { placement: PlacementVersion::default(), catalog, requests: Vec::new() };
-        Outgoing { to, bytes: 0, origins: Vec::new(), forwarded }
+        Outgoing { to, bytes: 0, reply_addresses: Vec::new(), forwarded }
     }
 
-    fn add(&mut self, placement: PlacementVersion, origin: Origin, packed: Packed) {
+    fn add(&mut self, placement: PlacementVersion, reply_to: ReplyTo, packed: Packed) {
         self.bytes += packed.bytes();
-        self.origins.push(origin);
+        self.reply_addresses.push(reply_to);
         self.forwarded.placement = self.forwarded.placement.max(placement);
         self.forwarded.requests.push(packed);
     }
@@ -151,7 +151,7 @@ impl Outgoing {
     /// Makes the call, and delivers a result for every request.
     async fn carry_out(self, grid: Grid) {
         let answers = self.ask(&grid).await;
-        grid.inner.shared.connections.answer(self.origins.into_iter().zip(answers));
+        grid.inner.shared.connections.answer(self.reply_addresses.into_iter().zip(answers));
     }
 
     /// Makes the call, and returns one result for each request, in order.
@@ -163,13 +163,13 @@ impl Outgoing {
         }
 
         let why = match grid.call_node(self.to, &self.forwarded, WITHIN).await {
-            Ok(answers) if answers.len() == self.origins.len() => return answers,
+            Ok(answers) if answers.len() == self.reply_addresses.len() => return answers,
             Ok(_) => "its response does not match the request".into(),
             Err(error) => error.message,
         };
         let lost = Error::unavailable(format!("forwarded to node {}: {why}", self.to))
             .hint("the write may have taken effect: read the row to check");
-        vec![Err(lost); self.origins.len()]
+        vec![Err(lost); self.reply_addresses.len()]
     }
 }
 
@@ -199,7 +199,7 @@ async fn carry_out(grid: Grid, forwarded: Forwarded) -> Result<Vec<Result<Outcom
 impl Packed {
     fn pack(partition: PartitionId, request: Request, now_us: u64) -> Self {
         let Request {
-            id, acknowledged_below, fingerprint, map, key, op, deadline_us, precedence, turns, ..
+            id, acknowledged_below, fingerprint, map, key, op, deadline_us, precedence, ranks, ..
         } = request;
         let op = match op {
             Op::Put { value, mode, want_old, ttl } => {
@@ -215,7 +215,7 @@ impl Packed {
         };
 
         let left_us = deadline_us.map(|deadline_us| deadline_us.saturating_sub(now_us));
-        Packed { partition, id, acknowledged_below, fingerprint, map, key, op, left_us, precedence, turns }
+        Packed { partition, id, acknowledged_below, fingerprint, map, key, op, left_us, precedence, ranks }
     }
 
     fn bytes(&self) -> usize {
@@ -241,7 +241,7 @@ impl Packed {
             op,
             left_us,
             precedence,
-            turns,
+            ranks,
         } = self;
         let op = match op {
             PackedOp::Put { value: Raw(value), mode, want_old, ttl } => {
@@ -257,11 +257,11 @@ impl Packed {
         };
 
         let deadline_us = left_us.map(|left_us| now.mono_us.saturating_add(left_us));
-        let origin = Origin::default();
+        let reply_to = ReplyTo::default();
         Ok((
             partition,
             Request {
-                origin,
+                reply_to,
                 id,
                 acknowledged_below,
                 fingerprint,
@@ -270,7 +270,7 @@ impl Packed {
                 op,
                 deadline_us,
                 precedence,
-                turns,
+                ranks,
             },
         ))
     }

@@ -80,9 +80,9 @@ impl InferenceQueue {
             Error::overloaded("too many inference requests are queued on this node").hint("retry in a moment")
         })?;
 
-        let turn = self.runs.clone().acquire_owned().await;
+        let run_permit = self.runs.clone().acquire_owned().await;
         let running = runtime.spawn_blocking(move || {
-            let _permits = (capacity, turn);
+            let _permits = (capacity, run_permit);
             work()
         });
         running.await.map_err(|error| task_error("failed to run the model", &error))?

@@ -123,8 +123,8 @@ impl Grid {
     }
 
     /// The grace period in microseconds, while a purge is in it.
-    pub fn pending_purge_grace_us(&self) -> Option<u64> {
-        self.newest_view().purge.is_pending().then(|| self.inner.options.purge_grace.as_micros() as u64)
+    pub fn running_purge_grace_us(&self) -> Option<u64> {
+        self.newest_view().purge.is_running().then(|| self.inner.options.purge_grace.as_micros() as u64)
     }
 
     /// Checks this node's metadata, its workers and its disk. Returns `None` if all have finished the purge.
@@ -144,7 +144,7 @@ impl Grid {
         }
         let storage = handle.storage.clone();
         let on_disk = tokio::task::spawn_blocking(move || storage.purge_progress(purge));
-        let on_disk = timeout(DISK_TIMEOUT, on_disk).await.unwrap_or(Ok(PurgeProgress::Pending));
+        let on_disk = timeout(DISK_TIMEOUT, on_disk).await.unwrap_or(Ok(PurgeProgress::Running));
 
         Ok(match on_disk.map_err(|_| Error::shutting_down())? {
             PurgeProgress::Done if is_applied => None,

@@ -1,6 +1,6 @@
 //! Routes the replies of workers to whoever submitted the operations.
 //!
-//! Each request carries a reply address ([`Origin`]): a connection number and a tag. The replies for a
+//! Each request carries a reply address ([`ReplyTo`]): a connection number and a tag. The replies for a
 //! connection collect in its outbox, which one task polls. A single call has the reserved number [`CALLS`],
 //! and its tag identifies a oneshot channel.
 
@@ -13,7 +13,7 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-use embergrid_core::partition::{Origin, Outcome, WorkReply};
+use embergrid_core::partition::{Outcome, ReplyTo, WorkReply};
 use embergrid_types::{Error, Result};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::oneshot;
@@ -99,10 +99,10 @@ impl Connections {
     }
 
     /// Delivers answers that did not come from this node's workers.
-    pub(super) fn answer(&self, answers: impl IntoIterator<Item = (Origin, Result<Outcome>)>) {
+    pub(super) fn answer(&self, answers: impl IntoIterator<Item = (ReplyTo, Result<Outcome>)>) {
         let mut deliveries = Deliveries::default();
-        for (origin, answer) in answers {
-            deliveries.push(self, origin, answer);
+        for (reply_to, answer) in answers {
+            deliveries.push(self, reply_to, answer);
         }
         deliveries.flush(self);
     }
@@ -124,15 +124,15 @@ pub(super) struct Calls<T> {
 
 impl<T> Calls<T> {
     /// Registers a call.
-    pub(super) fn open(&self) -> PendingCall<'_, T> {
+    pub(super) fn open(&self) -> CallInFlight<'_, T> {
         let tag = self.next.fetch_add(1, Ordering::Relaxed);
         let (sender, answer) = oneshot::channel();
         self.callers.lock().insert(tag, sender);
-        PendingCall { calls: self, origin: Origin { connection: CALLS, tag }, answer }
+        CallInFlight { calls: self, reply_to: ReplyTo { connection: CALLS, tag }, answer }
     }
 
-    pub(super) fn answer(&self, origin: Origin, answer: Result<T>) {
-        if let Some(caller) = self.callers.lock().remove(&origin.tag) {
+    pub(super) fn answer(&self, reply_to: ReplyTo, answer: Result<T>) {
+        if let Some(caller) = self.callers.lock().remove(&reply_to.tag) {
             // The caller may have gone away meanwhile.
             let _ = caller.send(answer);
         }
@@ -140,21 +140,21 @@ impl<T> Calls<T> {
 }
 
 /// A call that awaits its result. It is unregistered on drop, in case the caller goes away before that.
-pub(super) struct PendingCall<'a, T> {
+pub(super) struct CallInFlight<'a, T> {
     calls: &'a Calls<T>,
-    pub(super) origin: Origin,
+    pub(super) reply_to: ReplyTo,
     answer: oneshot::Receiver<Result<T>>,
 }
 
-impl<T> PendingCall<'_, T> {
+impl<T> CallInFlight<'_, T> {
     pub(super) async fn answer(mut self) -> Result<T> {
         (&mut self.answer).await.unwrap_or_else(|_| Err(Error::shutting_down()))
     }
 }
 
-impl<T> Drop for PendingCall<'_, T> {
+impl<T> Drop for CallInFlight<'_, T> {
     fn drop(&mut self) {
-        self.calls.callers.lock().remove(&self.origin.tag);
+        self.calls.callers.lock().remove(&self.reply_to.tag);
     }
 }
 
@@ -168,15 +168,15 @@ pub(super) struct Deliveries {
 
 impl Deliveries {
     /// Adds an answer.
-    pub(super) fn push(&mut self, connections: &Connections, origin: Origin, answer: Result<Outcome>) {
-        if origin.connection == CALLS {
-            return connections.calls.answer(origin, answer);
+    pub(super) fn push(&mut self, connections: &Connections, reply_to: ReplyTo, answer: Result<Outcome>) {
+        if reply_to.connection == CALLS {
+            return connections.calls.answer(reply_to, answer);
         }
-        if origin.connection != self.connection {
+        if reply_to.connection != self.connection {
             self.flush(connections);
-            self.connection = origin.connection;
+            self.connection = reply_to.connection;
         }
-        self.run.push(Reply { tag: origin.tag, answer });
+        self.run.push(Reply { tag: reply_to.tag, answer });
     }
 
     /// Delivers the buffered replies.

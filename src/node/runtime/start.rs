@@ -22,7 +22,7 @@ use embergrid_core::{
     worker,
     worker::{Primaries, Worker},
 };
-use embergrid_definitions::expr::TURN_STEPS;
+use embergrid_definitions::expr::SLICE_STEPS;
 use embergrid_net as net;
 use embergrid_net::Net;
 use embergrid_telemetry::Metrics;
@@ -271,7 +271,7 @@ async fn start_workers(
         limits: Limits { min_in_sync: first.min_in_sync.into(), ..options.limits(partitions) },
         timing: options.timing(),
         reports_commits: false,
-        feed_steps: TURN_STEPS,
+        feed_steps: SLICE_STEPS,
         seed: first.cluster,
     };
 

@@ -11,7 +11,7 @@ use embergrid_core::{
 };
 use embergrid_types::{PartitionId, Result};
 
-use super::{Grid, connection::Connection, driver::Message, replies::PendingCall, shared::Shared};
+use super::{Grid, connection::Connection, driver::Message, replies::CallInFlight, shared::Shared};
 
 impl Grid {
     /// Opens a connection for operations in batches.
@@ -19,7 +19,7 @@ impl Grid {
         Connection::open(self.clone())
     }
 
-    /// Runs one operation on the partition of its key; `request.origin` is filled in here.
+    /// Runs one operation on the partition of its key; `request.reply_to` is filled in here.
     pub async fn call(&self, request: Request) -> Result<Outcome> {
         self.submit(self.partition_of(&request.key), request).answer().await
     }
@@ -45,10 +45,10 @@ impl Grid {
         answers
     }
 
-    fn submit(&self, partition: PartitionId, mut request: Request) -> PendingCall<'_, Outcome> {
+    fn submit(&self, partition: PartitionId, mut request: Request) -> CallInFlight<'_, Outcome> {
         let shared = &self.inner.shared;
         let call = shared.connections.calls.open();
-        request.origin = call.origin;
+        request.reply_to = call.reply_to;
         shared.post(partition, Input::Request(partition, Box::new(request)));
         call
     }
@@ -65,7 +65,8 @@ impl Grid {
         let mut under_way = Vec::with_capacity(batches.len());
         for (partition, batch) in batches {
             let call = shared.connections.work.open();
-            by_worker[shared.worker_of(partition)].push(Input::Source(partition, call.origin, batch).into());
+            by_worker[shared.worker_of(partition)]
+                .push(Input::Source(partition, call.reply_to, batch).into());
             under_way.push(call);
         }
         for (worker, messages) in by_worker.iter_mut().enumerate() {
@@ -93,7 +94,7 @@ impl Shared {
         work: JobWork,
     ) -> impl Future<Output = Result<WorkReply>> {
         let call = self.connections.work.open();
-        self.post(partition, Input::Job(partition, JobBatch { origin: call.origin, map, work }));
+        self.post(partition, Input::Job(partition, JobBatch { reply_to: call.reply_to, map, work }));
         call.answer()
     }
 }

@@ -13,7 +13,7 @@ use embergrid_control::opened_on_small_disk;
 use embergrid_core::{
     fan_in::Notice,
     feed::{EventKind, EventKinds},
-    partition::{Op, Origin, PutMode, Request},
+    partition::{Op, PutMode, ReplyTo, Request},
 };
 use embergrid_telemetry::Metrics;
 use embergrid_types::{Class, Key, KeyKind, KeyRef, MapId, NodeId, RequestId};
@@ -40,9 +40,9 @@ pub(super) fn put(map: MapId, key: i64, value: &'static str) -> Request {
 }
 
 fn request(map: MapId, key: i64, op: Op) -> Request {
-    let origin = Origin::default();
+    let reply_to = ReplyTo::default();
     Request {
-        origin,
+        reply_to,
         id: None,
         acknowledged_below: 0,
         fingerprint: Default::default(),
@@ -51,7 +51,7 @@ fn request(map: MapId, key: i64, op: Op) -> Request {
         op,
         deadline_us: None,
         precedence: Default::default(),
-        turns: Vec::new(),
+        ranks: Vec::new(),
     }
 }
 
@@ -82,7 +82,7 @@ async fn a_connection_is_answered_once_an_operation_and_a_retry_finds_its_answer
     let mut submit = |numbers: std::ops::Range<u64>| {
         let mut requests: Vec<_> = numbers
             .map(|number| Request {
-                origin: Origin { connection: 0, tag: number },
+                reply_to: ReplyTo { connection: 0, tag: number },
                 id: Some(RequestId { session, number }),
                 acknowledged_below: 1,
                 ..put(map, number as i64, "x")

@@ -62,8 +62,8 @@ impl Models {
 
     /// Returns the model with this key, or the reason why it is unavailable.
     pub fn require(&self, key: &LoadKey) -> Result<Arc<Loaded>> {
-        let pending = || Error::unavailable(format!("model {} is not loaded on this node", key.digest));
-        self.find(key).ok_or_else(|| self.failure(key).unwrap_or_else(pending))
+        let not_loaded = || Error::unavailable(format!("model {} is not loaded on this node", key.digest));
+        self.find(key).ok_or_else(|| self.failure(key).unwrap_or_else(not_loaded))
     }
 
     /// The rows that explanations of a version compare with; `None` if it was deployed without reference
@@ -75,8 +75,8 @@ impl Models {
 
     /// Returns reference data, or the reason why it is unavailable.
     pub fn reference(&self, digest: Digest) -> Result<Arc<Reference>> {
-        let pending = || Err(Error::unavailable("the reference data is not loaded on this node"));
-        self.references.read().get(&digest).cloned().unwrap_or_else(pending)
+        let not_loaded = || Err(Error::unavailable("the reference data is not loaded on this node"));
+        self.references.read().get(&digest).cloned().unwrap_or_else(not_loaded)
     }
 
     /// The digests of all reference data that this node has tried to load.

@@ -143,7 +143,7 @@ impl Gate {
         cx: &mut Context<'_>,
         poll: impl FnOnce(&mut Context<'_>) -> Poll<T>,
     ) -> Poll<T> {
-        ready!(self.poll_turn(cx));
+        ready!(self.poll_slice(cx));
         self.run(|| poll(cx))
     }
 
@@ -156,7 +156,7 @@ impl Gate {
     }
 
     /// Ready while the slice lasts, or once this task is chosen.
-    pub(super) fn poll_turn(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+    pub(super) fn poll_slice(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let Some(waiter) = self.waiter.take().or_else(|| self.enqueue()) else { return Poll::Ready(()) };
         // Register first, so that a wake-up between the check and the return is not lost.
         waiter.waker.register(cx.waker());
@@ -202,7 +202,7 @@ mod tests {
             let slices = slices.clone();
             tokio::spawn(async move {
                 for _ in 0..3 {
-                    poll_fn(|cx| gate.poll_turn(cx)).await;
+                    poll_fn(|cx| gate.poll_slice(cx)).await;
                     gate.charge(SLICE_US);
                     slices.fetch_add(1, Relaxed);
                 }
@@ -221,7 +221,7 @@ mod tests {
         let share = TimeShare::new(Arc::default());
         let mut stalled = Gate::new(share.clone());
         stalled.charge(SLICE_US);
-        assert!(stalled.poll_turn(&mut Context::from_waker(std::task::Waker::noop())).is_pending());
+        assert!(stalled.poll_slice(&mut Context::from_waker(std::task::Waker::noop())).is_pending());
         let mut other = Gate::new(share);
         assert_eq!(poll_fn(|cx| other.poll(cx, |_| Poll::Ready(7))).await, 7);
     }

@@ -110,7 +110,7 @@ impl AsyncRead for ClientStream {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if !self.head.is_http1() && self.gate.poll_turn(cx).is_pending() {
+        if !self.head.is_http1() && self.gate.poll_slice(cx).is_pending() {
             return self.unless_closed(cx, Poll::Pending);
         }
 

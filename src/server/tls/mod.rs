@@ -51,13 +51,13 @@ struct Renewal {
     /// Additional host names for the certificate.
     names: Vec<String>,
     /// The inputs of the last configuration, or the error from reading them.
-    source: Option<Result<Source>>,
+    source: Option<Result<TlsFiles>>,
     current: watch::Sender<Option<TlsAcceptor>>,
 }
 
 /// The inputs of a TLS configuration.
 #[derive(PartialEq)]
-struct Source {
+struct TlsFiles {
     certificate: CertificateSource,
     client_ca: Option<Vec<u8>>,
 }
@@ -143,16 +143,16 @@ impl Renewal {
         self.source = Some(source);
     }
 
-    async fn read(&self) -> Result<Source> {
+    async fn read(&self) -> Result<TlsFiles> {
         let certificate = match &self.options.certificate {
             Some((chain, key)) => CertificateSource::Files { chain: read(chain)?, key: read(key)? },
             None => CertificateSource::Issued(self.grid.authority().await?),
         };
         let client_ca = self.options.client_ca.as_deref().map(read).transpose()?;
-        Ok(Source { certificate, client_ca })
+        Ok(TlsFiles { certificate, client_ca })
     }
 
-    fn acceptor(&self, source: &Source) -> Result<TlsAcceptor> {
+    fn acceptor(&self, source: &TlsFiles) -> Result<TlsAcceptor> {
         let client_ca = source.client_ca.as_deref();
         let config = match &source.certificate {
             CertificateSource::Files { chain, key } => configure(chain, key, client_ca)?,

@@ -138,7 +138,7 @@ impl Logins {
 
 #[cfg(test)]
 mod tests {
-    use embergrid_api::resource::Source;
+    use embergrid_api::resource::ResourceFile;
     use embergrid_catalog::{Action, ChangeSet, Command, Founding, Node};
     use embergrid_types::NodeId;
 
@@ -220,7 +220,7 @@ mod tests {
         add(&mut world.catalog, "a", "read:*");
         world.renew(0);
         let former = world.logins.of(digest("a")).unwrap().clone();
-        let source = Source { place: "a.toml".into(), text: "[user.a]\ngrants = ['monitor']".into() };
+        let source = ResourceFile { place: "a.toml".into(), text: "[user.a]\ngrants = ['monitor']".into() };
         world.catalog.apply(&Command::Apply(ChangeSet::parse(&[source], None).unwrap())).unwrap();
         world.renew(0);
         assert!(former.ended.is_cancelled() && former.check().unwrap_err().is_transient());

@@ -15,7 +15,7 @@ use std::{collections::VecDeque, mem, sync::Arc};
 use embergrid_api::resource::decision::FALLBACK_SUFFIX;
 use embergrid_base::{
     load::{Fault, Load, LoadInput, LoadPlan, LoadReport, PastEventsCheck, Receipt, RowOutcome},
-    row::{Found, KeyLookup, RowRef},
+    row::{Found, KeySearch, RowRef},
 };
 use embergrid_catalog::Action;
 use embergrid_client::wire::v1::op::Verb;
@@ -178,7 +178,7 @@ impl Batch {
     /// Completes the keys that lack their affinity, with one scan for all. Elements without a row fail.
     pub async fn complete_keys(&mut self) -> Result<()> {
         let keys = self.operations.iter().map(|operation| &operation.key);
-        let Some(mut found) = KeyLookup::new(keys) else { return Ok(()) };
+        let Some(mut found) = KeySearch::new(keys) else { return Ok(()) };
 
         let may_be_complete = self.map.map.schema_to_update()?.affinity().is_none();
         if may_be_complete && self.are_keys_complete().await? {
@@ -210,7 +210,7 @@ impl Batch {
     }
 
     /// Replaces the key of each operation, or refuses the operation.
-    fn replace_keys(&mut self, found: &KeyLookup, may_be_complete: bool) {
+    fn replace_keys(&mut self, found: &KeySearch, may_be_complete: bool) {
         let mut earlier = mem::take(&mut self.refused);
         for (index, mut operation) in mem::take(&mut self.operations).into_iter().enumerate() {
             let after = self.operations.len();

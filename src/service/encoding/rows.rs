@@ -246,7 +246,7 @@ pub fn record(map: &MapView, key: &Key, stored: &v1::Stored) -> Result<Record> {
         value: &stored.value,
         row_version: RowVersion(stored.version),
         expires_at: None,
-        source_mark: None,
+        source_tag: None,
         unscored: stored.unscored.iter().any(|unscored| unscored.cause() == v1::UnscoredCause::Pending),
         lineage: lineage.collect(),
     }))

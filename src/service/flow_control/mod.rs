@@ -2,10 +2,10 @@
 //!
 //! - [`limits`] are the configured bounds on messages, sessions, connections and queries.
 //! - [`throttle`] makes bulk writes wait while the node is congested.
-//! - [`turn`] cuts long work into time slices, and [`offload`] moves it off the threads that serve
+//! - [`time_slice`] cuts long work into time slices, and [`offload`] moves it off the threads that serve
 //!   connections.
 
 pub(crate) mod limits;
 pub mod offload;
 pub(crate) mod throttle;
-pub(crate) mod turn;
+pub(crate) mod time_slice;

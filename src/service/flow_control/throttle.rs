@@ -73,7 +73,7 @@ impl Default for Throttle {
 /// The permission to submit one batch. Dropping it admits the next.
 pub(crate) type Permit = oneshot::Sender<()>;
 /// A place in a line, which is given up when this is dropped. It fails only during shutdown.
-pub(crate) type PendingPermit = oneshot::Receiver<Permit>;
+pub(crate) type AwaitedPermit = oneshot::Receiver<Permit>;
 
 impl Throttle {
     /// Records a frame or request of `len` operations during congestion. It is a bulk write if it is at least
@@ -108,10 +108,10 @@ impl Throttle {
 
     /// Joins the line for a congested queue. A task keeps the place, so that the line moves even if the
     /// caller is not polled.
-    pub(crate) fn join(self: &Arc<Self>, grid: &Grid, queue: Queue, tenant: Tenant) -> PendingPermit {
+    pub(crate) fn join(self: &Arc<Self>, grid: &Grid, queue: Queue, tenant: Tenant) -> AwaitedPermit {
         let throttle = self.clone();
         let grid = grid.clone();
-        let (admit, pending) = oneshot::channel();
+        let (admit, awaited) = oneshot::channel();
         tokio::spawn(async move {
             let (line, name) = match queue {
                 Queue::Workers => (&throttle.workers, "workers"),
@@ -121,7 +121,7 @@ impl Throttle {
             line.admit(tenant, grid.decongested(queue), admit).await;
         });
 
-        pending
+        awaited
     }
 }
 

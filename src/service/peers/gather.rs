@@ -65,7 +65,7 @@ pub async fn gather<R: PartitionRequest>(
     partitions: impl IntoIterator<Item = PartitionId>,
     mut take: impl FnMut(PartitionId, R::Part) + Send,
 ) -> Result<()> {
-    let ask_node = |node: NodeId, partitions: Vec<PartitionId>| -> PendingParts {
+    let ask_node = |node: NodeId, partitions: Vec<PartitionId>| -> PartsFuture {
         let asking = ask(grid.clone(), node, request.clone(), partitions);
         Box::pin(async move { erase(asking.await) })
     };
@@ -78,7 +78,7 @@ pub async fn gather<R: PartitionRequest>(
 /// The type-erased answer for one partition.
 struct AnyPart(Box<dyn Any + Send>);
 
-type PendingParts = BoxFuture<'static, Parts<AnyPart>>;
+type PartsFuture = BoxFuture<'static, Parts<AnyPart>>;
 
 fn erase<T: Send + 'static>(parts: Parts<T>) -> Parts<AnyPart> {
     parts.into_iter().map(|(partition, part)| (partition, part.map(|part| AnyPart(Box::new(part))))).collect()
@@ -89,7 +89,7 @@ async fn gather_any(
     grid: &Grid,
     name: &str,
     mut fan_out: FanOut,
-    ask_node: &(dyn Fn(NodeId, Vec<PartitionId>) -> PendingParts + Sync),
+    ask_node: &(dyn Fn(NodeId, Vec<PartitionId>) -> PartsFuture + Sync),
     take: &mut (dyn FnMut(PartitionId, AnyPart) + Send),
 ) -> Result<()> {
     let mut asked = JoinSet::new();

@@ -10,19 +10,19 @@ use std::{
     sync::Arc,
 };
 
-use embergrid_base::load::{Attempt, Load, assign_turns, date_batch};
+use embergrid_base::load::{Attempt, Load, assign_ranks, date_batch};
 use embergrid_client::wire::v1::op::Verb;
 use embergrid_core::partition::MapView;
 use embergrid_node::runtime::RetryBudget;
-use embergrid_types::{CallError, Class, Error, Key, PartitionId, Result, SessionId, Turn};
+use embergrid_types::{BatchRank, CallError, Class, Error, Key, PartitionId, Result, SessionId};
 use tokio::{task::yield_now, time::sleep};
 
 use super::{
     Answer, AnswerSink, Operation, Pipeline,
     idempotency::{IdempotencyKey, KeyedWrite},
     single::{Done, Failure, RETRY_FOR, SingleAnswer, await_some_answers, unexpected, unknown_outcome},
-    turns::with_turn,
     window_keys,
+    window_queues::with_permit,
 };
 use crate::{access::Caller, flow_control::throttle::Permit, service::Service};
 
@@ -119,22 +119,25 @@ impl Bulk {
                 }
             };
             let windows: Vec<_> = batch.iter().map(window_keys_of).collect();
-            let to_wire = |turn: Turn| {
-                Some(Turn { window: window_keys::to_wire(&grid, &self.map, turn.window)?, ..turn })
+            let to_wire = |batch_rank: BatchRank| {
+                Some(BatchRank {
+                    window: window_keys::to_wire(&grid, &self.map, batch_rank.window)?,
+                    ..batch_rank
+                })
             };
-            let chained = |(attempt, turns): (&Attempt, &Vec<Turn>)| {
-                let turns: Vec<_> = turns.iter().copied().filter_map(to_wire).collect();
+            let chained = |(attempt, ranks): (&Attempt, &Vec<BatchRank>)| {
+                let ranks: Vec<_> = ranks.iter().copied().filter_map(to_wire).collect();
                 let verb = match puts[attempt.row].verb.clone() {
-                    Verb::Put(put) => Verb::Put(put.with_precedence(attempt.precedence).with_turns(&turns)),
+                    Verb::Put(put) => Verb::Put(put.with_precedence(attempt.precedence).with_ranks(&ranks)),
                     other => other,
                 };
                 BulkOperation { key: load.key(attempt).clone(), verb, keyed: puts[attempt.row].keyed }
             };
-            let turns = assign_turns(fastrand::u64(..), &windows);
-            let window: Vec<_> = batch.iter().zip(&turns).map(chained).collect();
+            let ranks = assign_ranks(fastrand::u64(..), &windows);
+            let window: Vec<_> = batch.iter().zip(&ranks).map(chained).collect();
 
             let results = self.execute(&window).await;
-            load.check_order(&turns, &results);
+            load.check_order(&ranks, &results);
 
             for (put, result) in window.iter().zip(&results) {
                 if result.as_ref().is_err_and(|error| {
@@ -173,10 +176,10 @@ impl Bulk {
     /// Executes one window, with retries. Returns a result for each of its operations.
     async fn execute(&mut self, window: &[BulkOperation]) -> Vec<Result<Done>> {
         yield_now().await;
-        let Service { grid, limits, window_turns, .. } = &self.service;
+        let Service { grid, limits, window_queues, .. } = &self.service;
         let is_slow = are_scored(window) && self.max_writes() < Self::WINDOW;
-        let turn =
-            if is_slow { window_turns.take(self.map.map.id, grid.score_threads()).await } else { None };
+        let batch_rank =
+            if is_slow { window_queues.take(self.map.map.id, grid.score_threads()).await } else { None };
         let permit = self.admit(window).await;
 
         let answers = window
@@ -187,7 +190,7 @@ impl Bulk {
         submit(&mut pipeline, &self.map, window);
         // The throttle must see this window in the queues before it admits the next batch.
         drop(permit);
-        let mut failure = with_turn(turn, await_answers(&mut pipeline)).await;
+        let mut failure = with_permit(batch_rank, await_answers(&mut pipeline)).await;
 
         // Repeat the updates that were refused for lack of memory, as long as their number falls.
         let mut tried = window.len();

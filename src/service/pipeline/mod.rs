@@ -18,8 +18,8 @@ mod operation;
 mod permissions;
 mod repack;
 mod single;
-mod turns;
 mod window_keys;
+mod window_queues;
 mod written;
 
 use std::{
@@ -40,7 +40,7 @@ pub(super) use self::{
     forward::serve,
     operation::{Decoded, Operation, check_key, no_map},
     single::{read_row, write_row},
-    turns::WindowTurns,
+    window_queues::WindowQueues,
 };
 use self::{
     forward::Forwarder,

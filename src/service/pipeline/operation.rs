@@ -12,7 +12,7 @@ use embergrid_client::wire::{
     Element, MAX_EXECUTE_BYTES, OpRef, check_cluster,
     v1::{self, op::Verb},
 };
-use embergrid_core::partition::{MapView, Op, Origin, PutMode, Request, Ttl, View};
+use embergrid_core::partition::{MapView, Op, PutMode, ReplyTo, Request, Ttl, View};
 use embergrid_definitions::expr::Update;
 use embergrid_node::runtime::Grid;
 use embergrid_telemetry::Kind;
@@ -117,7 +117,7 @@ impl<'a> Operation<'a> {
     /// The memory that the operation uses while in flight, in bytes.
     pub(super) fn size(&self) -> usize {
         let payload = match &self.verb {
-            Verb::Put(put) => put.value.len() + size_of_val(&*put.turns),
+            Verb::Put(put) => put.value.len() + size_of_val(&*put.ranks),
             Verb::Locate(locate) => locate.value.len(),
             Verb::Execute(execute) => PARSED_BYTES * execute.update.len(),
             Verb::Patch(patch) => patch.assigned.len() + patch.values.len(),
@@ -202,8 +202,8 @@ impl<'a> BatchEnv<'a> {
         }
 
         let precedence = if let Verb::Put(put) = &verb { put.precedence() } else { Precedence::default() };
-        let turns = match &verb {
-            Verb::Put(put) if !put.turns.is_empty() => window_keys::turns_of(self.grid, map, &key, put)?,
+        let ranks = match &verb {
+            Verb::Put(put) if !put.ranks.is_empty() => window_keys::ranks_of(self.grid, map, &key, put)?,
             _ => Vec::new(),
         };
 
@@ -240,7 +240,7 @@ impl<'a> BatchEnv<'a> {
 
         let numbered = (number > 0 && !op.is_read()).then_some(RequestId { session: self.session, number });
         let request = Box::new(Request {
-            origin: Origin { connection: 0, tag: slot as u64 },
+            reply_to: ReplyTo { connection: 0, tag: slot as u64 },
             id: keyed.map(|keyed| keyed.id).or(numbered),
             acknowledged_below: keyed.map_or(self.acknowledged_below, |keyed| keyed.acknowledged_below),
             fingerprint: keyed.map(|keyed| keyed.fingerprint).unwrap_or_default(),
@@ -249,7 +249,7 @@ impl<'a> BatchEnv<'a> {
             op,
             deadline_us: (deadline_ms > 0).then(|| self.now_us + u64::from(deadline_ms) * 1_000),
             precedence,
-            turns,
+            ranks,
         });
         Ok(Checked::Write { map, request })
     }

@@ -13,7 +13,7 @@ use std::cell::LazyCell;
 use embergrid_client::wire::v1;
 use embergrid_core::partition::MapView;
 use embergrid_node::runtime::Grid;
-use embergrid_types::{Key, Result, Turn, WindowKey};
+use embergrid_types::{BatchRank, Key, Result, WindowKey};
 
 /// A window key as clients and puts have it; none if the map has no such section.
 pub(super) fn to_wire(grid: &Grid, map: &MapView, window: WindowKey) -> Option<WindowKey> {
@@ -30,19 +30,22 @@ pub(super) fn to_wire(grid: &Grid, map: &MapView, window: WindowKey) -> Option<W
 /// The ranks of a put, at most as many as a row can take. More would let any client fill the reorder buffers.
 /// A MAC is looked up among the row's entities. A plain hash is spared that work: the partition skips a rank
 /// that is not the row's.
-pub(super) fn turns_of(grid: &Grid, map: &MapView, key: &Key, put: &v1::PutOp) -> Result<Vec<Turn>> {
+pub(super) fn ranks_of(grid: &Grid, map: &MapView, key: &Key, put: &v1::PutOp) -> Result<Vec<BatchRank>> {
     let is_live = !matches!(put.mode(), v1::PutMode::DryRun | v1::PutMode::History);
     let most = if is_live { 2 * map.ordered_sections().count() } else { 0 };
 
     let windows = LazyCell::new(|| map.window_keys(key, &put.value));
-    let from_wire = |turn: Turn| {
-        if !has_expression(map, turn.window.section)? {
-            return Some(turn);
+    let from_wire = |batch_rank: BatchRank| {
+        if !has_expression(map, batch_rank.window.section)? {
+            return Some(batch_rank);
         }
-        let mut own = windows.iter().copied().filter(|window| window.section == turn.window.section);
-        Some(Turn { window: own.find(|window| to_wire(grid, map, *window) == Some(turn.window))?, ..turn })
+        let mut own = windows.iter().copied().filter(|window| window.section == batch_rank.window.section);
+        Some(BatchRank {
+            window: own.find(|window| to_wire(grid, map, *window) == Some(batch_rank.window))?,
+            ..batch_rank
+        })
     };
-    Ok(put.checked_turns()?.into_iter().filter_map(from_wire).take(most).collect())
+    Ok(put.checked_ranks()?.into_iter().filter_map(from_wire).take(most).collect())
 }
 
 /// Whether the `entity` or the `read_by` of a section is more than a column; none if the map has no such

@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use embergrid_base::row::{Found, KeyLookup};
+use embergrid_base::row::{Found, KeySearch};
 use embergrid_core::partition::MapView;
 use embergrid_types::{Error, Key, Result};
 
@@ -26,7 +26,7 @@ impl Service {
         &self,
         caller: &Caller,
         map: &Arc<MapView>,
-        lookup: &mut KeyLookup,
+        lookup: &mut KeySearch,
     ) -> Result<()> {
         let _permit = self.key_scans.admit(MAX_WAIT).await?;
 
@@ -44,7 +44,7 @@ impl Service {
 
 /// Returns the key with its affinity, after [`Service::find_keys`]. Fails with `not_found` if no row has the
 /// id, and with `conflict` if several do.
-pub(crate) fn complete_key(lookup: &KeyLookup, map: &MapView, key: &Key) -> Result<Key> {
+pub(crate) fn complete_key(lookup: &KeySearch, map: &MapView, key: &Key) -> Result<Key> {
     match lookup.find(key) {
         Found::One(key) => Ok(key),
         Found::Absent => Err(no_row(map, key)),

@@ -12,7 +12,7 @@ use std::{
 
 use embergrid_catalog::supervisor::MemoryOwner;
 use embergrid_core::query::ScanCursor;
-use embergrid_definitions::expr::{StepBudget, TURN_STEPS};
+use embergrid_definitions::expr::{SLICE_STEPS, StepBudget};
 use embergrid_net::{Call, Net};
 use embergrid_node::{
     budget::{FREE_BYTES, Tenant},
@@ -31,7 +31,7 @@ use crate::flow_control::offload::{offload_with, permit_per_core};
 
 /// The most time slices for one page. Only between pages does a query make way for others, or notice that its
 /// client has gone.
-const PAGE_TURNS: usize = 10;
+const SLICES_PER_PAGE: usize = 10;
 /// The cost of opening a cursor, in steps: once, and for each row.
 const OPEN_STEPS: u64 = 100;
 /// The steps that a point read takes on the caller's thread. Some hundred rows are not worth a thread switch.
@@ -141,7 +141,7 @@ pub(super) async fn read<S: Scanner>(
         reader.work(INLINE_STEPS, (INLINE_STEPS / OPEN_STEPS) as usize)?;
     }
     if !reader.is_done() {
-        reader = in_turns(reader, |reader, steps| reader.work(steps, usize::MAX).map(|()| reader.is_done()))
+        reader = in_slices(reader, |reader, steps| reader.work(steps, usize::MAX).map(|()| reader.is_done()))
             .await?;
     }
 
@@ -151,15 +151,15 @@ pub(super) async fn read<S: Scanner>(
     Ok((page, reader.progress(truncated_after)?))
 }
 
-/// Runs up to [`PAGE_TURNS`] time slices of `work` on a blocking thread. `work` gets the steps of a slice,
-/// and returns whether it is done.
-pub(super) async fn in_turns<T: Send + 'static>(
+/// Runs up to [`SLICES_PER_PAGE`] time slices of `work` on a blocking thread. `work` gets the steps of a
+/// slice, and returns whether it is done.
+pub(super) async fn in_slices<T: Send + 'static>(
     mut state: T,
     work: fn(&mut T, u64) -> Result<bool>,
 ) -> Result<T> {
     offload_with(&PERMITS, move || {
-        for _ in 0..PAGE_TURNS {
-            if work(&mut state, TURN_STEPS)? {
+        for _ in 0..SLICES_PER_PAGE {
+            if work(&mut state, SLICE_STEPS)? {
                 break;
             }
             // Scans may occupy all cores, and the threads that serve requests must not wait until the
@@ -204,10 +204,10 @@ impl<S: Scanner> PageReader<S> {
 
     /// Reads for about `steps`. It stops before a split that has more than `max_rows` candidates.
     fn work(&mut self, steps: u64, max_rows: usize) -> Result<()> {
-        let turn = StepBudget::new(steps);
-        while !self.is_done() && !turn.is_exhausted() {
-            match self.next_cursor(max_rows, &turn) {
-                Ok(Some(cursor)) => self.fill(cursor, &turn)?,
+        let time_slice = StepBudget::new(steps);
+        while !self.is_done() && !time_slice.is_exhausted() {
+            match self.next_cursor(max_rows, &time_slice) {
+                Ok(Some(cursor)) => self.fill(cursor, &time_slice)?,
                 Ok(None) => break,
                 Err(error) => self.failure = Some(error),
             }
@@ -216,7 +216,7 @@ impl<S: Scanner> PageReader<S> {
     }
 
     /// The unread candidates of the next split; `None` if they must be found among more than `max_rows`.
-    fn next_cursor(&mut self, max_rows: usize, turn: &StepBudget) -> Result<Option<ScanCursor>> {
+    fn next_cursor(&mut self, max_rows: usize, time_slice: &StepBudget) -> Result<Option<ScanCursor>> {
         let Split { partition, from } = &self.splits[self.finished];
         let kept = || self.scans.cursors.take(from.as_ref()?.cursor?);
         if let Some(cursor) = self.open.take().map(|(_, cursor)| cursor).or_else(kept) {
@@ -233,17 +233,17 @@ impl<S: Scanner> PageReader<S> {
             );
         }
 
-        turn.spend(OPEN_STEPS * (1 + rows.as_ref().map_or(0, Vec::len) as u64));
+        time_slice.spend(OPEN_STEPS * (1 + rows.as_ref().map_or(0, Vec::len) as u64));
         Ok(rows.map(|rows| ScanCursor::new(rows, from.as_ref().map(|from| &from.after))))
     }
 
     /// Adds rows of the next split, at least one, until the page is full or the time slice is over.
-    fn fill(&mut self, mut cursor: ScanCursor, turn: &StepBudget) -> Result<()> {
+    fn fill(&mut self, mut cursor: ScanCursor, time_slice: &StepBudget) -> Result<()> {
         while let Some(record) = cursor.next() {
             let steps = StepBudget::for_row();
             self.size = self.scan.scanner.add(&mut self.page, &record, &steps)?;
-            turn.spend(steps.spent());
-            if (self.is_full() || turn.is_exhausted()) && cursor.remaining() > 0 {
+            time_slice.spend(steps.spent());
+            if (self.is_full() || time_slice.is_exhausted()) && cursor.remaining() > 0 {
                 self.open = Some((Key::from_packed(record.key())?, cursor));
                 return Ok(());
             }

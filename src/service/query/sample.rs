@@ -34,7 +34,7 @@ const MAX_STEPS: u64 = 100_000_000;
 
 /// Admission: a process takes two samples at a time, which bounds their memory and their share of the
 /// workers.
-static TURNS: Semaphore = Semaphore::const_new(2);
+static SAMPLES: Semaphore = Semaphore::const_new(2);
 /// The samples that a process gathers at a time. Each holds the rows of all nodes.
 static GATHERS: Semaphore = Semaphore::const_new(8);
 
@@ -115,7 +115,7 @@ impl Service {
         let request = options.request(&self.grid, map)?;
         caller.note_poll("Grid/Sample", &map.map.name, &detail::rows(options.condition));
 
-        let _turn = GATHERS.acquire().await;
+        let _permit = GATHERS.acquire().await;
         let (parts, node_warnings) =
             self.grid.gather(&request, REPORT_TIMEOUT, take(self.grid.clone(), request.clone())).await;
 
@@ -183,10 +183,10 @@ impl SampleOptions<'_> {
 /// Takes this node's part of a sample. The inner error is the caller's, and the outer one this node's.
 async fn take(grid: Grid, request: TakeSample) -> Result<Result<NodeSample>> {
     grid.adopt(request.catalog).await?;
-    let turn = TURNS.acquire().await;
+    let time_slice = SAMPLES.acquire().await;
     let recent = grid.recent_writes(request.map, request.since).await;
     always_offload(move || {
-        let _turn = turn;
+        let _permit = time_slice;
         Ok(select(&grid, &request, recent))
     })
     .await

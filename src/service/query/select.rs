@@ -23,7 +23,7 @@ use embergrid_types::{Error, Key, Result};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    page::{INLINE_STEPS, in_turns},
+    page::{INLINE_STEPS, in_slices},
     pinned::PinnedModel,
     scanner::{Finished, LocalNode, PageSize, Scanner},
 };
@@ -184,7 +184,7 @@ impl Scanner for SelectScanner {
         let mut scored = ScoredRows { plan: self.plan.clone(), partial: page.partial, rest };
         scored.work(INLINE_STEPS)?;
         while !scored.is_done() {
-            scored = in_turns(scored, ScoredRows::work).await?;
+            scored = in_slices(scored, ScoredRows::work).await?;
         }
 
         let added = &records[..records.len() - scored.rest.len()];
@@ -214,14 +214,14 @@ impl ScoredRows {
 
     /// Adds rows for about `steps`. Returns whether it is done.
     fn work(&mut self, steps: u64) -> Result<bool> {
-        let turn = StepBudget::new(steps);
-        while !turn.is_exhausted()
+        let time_slice = StepBudget::new(steps);
+        while !time_slice.is_exhausted()
             && !self.is_done()
             && let Some(candidate) = self.rest.pop_front()
         {
             let steps = StepBudget::for_row();
             self.plan.add_candidate(&mut self.partial, &candidate, &steps)?;
-            turn.spend(steps.spent());
+            time_slice.spend(steps.spent());
         }
         Ok(self.is_done())
     }

@@ -37,8 +37,8 @@ use self::{
 use crate::{
     access::Caller,
     flow_control::{
-        throttle::{BULK_IN_FLIGHT, MAX_COUNTED_LEN, PendingPermit, Throttle},
-        turn::SessionTurns,
+        throttle::{AwaitedPermit, BULK_IN_FLIGHT, MAX_COUNTED_LEN, Throttle},
+        time_slice::SessionSlices,
     },
     pipeline::{ANSWER_BYTES, Decoded, EncodedReplies, Operation, Pipeline},
     service::Service,
@@ -133,10 +133,10 @@ impl Service {
             reserver,
             reservations: Vec::new(),
             has_new_frame: false,
-            turns: SessionTurns::new(),
+            slices: SessionSlices::new(),
             throttle: self.throttle.clone(),
             frame_len: 0,
-            pending_permit: None,
+            awaited_permit: None,
             busy_poll: BusyPoll::new(limits.busy_poll_us.into()),
             has_said_goodbye: false,
             stop: Some(Box::pin(caller.clone().ended())),
@@ -163,12 +163,12 @@ pub struct Session {
     reservations: Vec<Reservation>,
     /// Whether a frame has arrived since memory was last reserved for the operations in flight.
     has_new_frame: bool,
-    turns: SessionTurns,
+    slices: SessionSlices,
     throttle: Arc<Throttle>,
     /// The number of operations in the last frame, up to [`MAX_COUNTED_LEN`].
     frame_len: usize,
     /// Set while the session is throttled.
-    pending_permit: Option<PendingPermit>,
+    awaited_permit: Option<AwaitedPermit>,
     busy_poll: BusyPoll,
     has_said_goodbye: bool,
     caller: Caller,
@@ -193,12 +193,12 @@ impl Stream for Session {
 
         loop {
             if this.has_operations() || this.statements.has_queued() {
-                ready!(this.turns.poll_turn(cx));
+                ready!(this.slices.poll_slice(cx));
             }
 
             // If the session is already throttled, `execute` polls the permit, which will wake this task. A
             // permit that `execute` has only just requested has not been polled, and needs another round.
-            let was_throttled = this.pending_permit.is_some();
+            let was_throttled = this.awaited_permit.is_some();
             if let Err(error) = this.advance_statements(cx).and_then(|()| this.execute(cx)) {
                 this.frames = None;
                 let error = Error::invalid(format!("an operation is malformed: {error}"));
@@ -225,7 +225,7 @@ impl Stream for Session {
                 return Poll::Pending;
             }
             if this.has_operations() {
-                if !this.pipeline.has_backlog() && was_throttled && this.pending_permit.is_some() {
+                if !this.pipeline.has_backlog() && was_throttled && this.awaited_permit.is_some() {
                     return Poll::Pending;
                 }
                 continue;
@@ -256,7 +256,7 @@ impl Stream for Session {
 
 impl Session {
     fn wait_for_frame(&mut self) {
-        self.turns.end();
+        self.slices.end();
         // Busy-poll only when idle: operations in flight may need the CPU on another thread.
         if self.is_idle() {
             self.busy_poll.begin_wait();
@@ -274,7 +274,7 @@ impl Session {
         }
         let since_us = self.grid.mono_us();
         let advanced = self.statements.advance(cx, self.pipeline.answers());
-        self.turns.record(0, self.grid.mono_us().saturating_sub(since_us));
+        self.slices.record(0, self.grid.mono_us().saturating_sub(since_us));
         advanced
     }
 
@@ -301,7 +301,7 @@ impl Session {
         self.frame_us = self.grid.mono_us();
         self.pipeline.acknowledge(frame.acknowledged_below);
 
-        let batch_len = (self.turns.batch_work(self.grid.slack()) / OPERATION_WORK) as usize;
+        let batch_len = (self.slices.batch_work(self.grid.slack()) / OPERATION_WORK) as usize;
         let order = || PartitionOrder::new(&self.grid.view(), self.grid.partition_count());
         let elements = frame.ops.elements();
         self.frame_len = elements.count_up_to(MAX_COUNTED_LEN);
@@ -341,14 +341,14 @@ impl Session {
         let mut work = 0;
 
         // A permit is held until the batch is submitted.
-        let permit = self.pending_permit.as_mut().map(|pending| Pin::new(pending).poll(cx));
+        let permit = self.awaited_permit.as_mut().map(|awaited| Pin::new(awaited).poll(cx));
         if matches!(permit, Some(Poll::Ready(_))) {
-            self.pending_permit = None;
+            self.awaited_permit = None;
         }
         let mut congested = if permit.is_none() { self.congested() } else { None };
         // An empty batch still answers the reads that are queued.
         let max_work =
-            if self.pending_permit.is_some() { 0 } else { self.turns.batch_work(self.grid.slack()) };
+            if self.awaited_permit.is_some() { 0 } else { self.slices.batch_work(self.grid.slack()) };
 
         self.pipeline.refresh();
         let cluster = self.grid.cluster();
@@ -366,7 +366,7 @@ impl Session {
                         congested.take_if(|(queue, _)| batch.adds_to(*queue, &operation))
                         && self.throttle.is_bulk(len)
                     {
-                        self.pending_permit =
+                        self.awaited_permit =
                             Some(self.throttle.join(&self.grid, queue, self.reserver.tenant));
                         self.ops.put_back();
                         break;
@@ -390,7 +390,7 @@ impl Session {
         }
 
         batch.submit();
-        self.turns.record(work, self.grid.mono_us().saturating_sub(since_us));
+        self.slices.record(work, self.grid.mono_us().saturating_sub(since_us));
         Ok(())
     }
 }

@@ -1,9 +1,9 @@
 //! The order in which a session executes the operations of a frame.
 //!
-//! A frame of many operations takes several [time slices](crate::flow_control::turn). Cut in the client's
-//! order, each slice would bring an operation or two to most partitions, which would then be loaded into the
-//! cache, and send a frame to their backups, again in every slice. So such a frame is sorted by partition.
-//! The writes to one partition, and so to one key or entity, keep their order.
+//! A frame of many operations takes several [time slices](crate::flow_control::time_slice). Cut in the
+//! client's order, each slice would bring an operation or two to most partitions, which would then be loaded
+//! into the cache, and send a frame to their backups, again in every slice. So such a frame is sorted by
+//! partition. The writes to one partition, and so to one key or entity, keep their order.
 
 use std::cmp::Reverse;
 

@@ -290,7 +290,7 @@ async fn window_states_stay_exact_when_a_node_is_killed_during_concurrent_writes
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn window_states_and_marks_survive_a_restart_of_all_nodes() {
+async fn window_states_and_watermarks_survive_a_restart_of_all_nodes() {
     let (mut cluster, _client, payments) = start().await;
     payments.pay(0..35).await;
     payments.label(0, payments.time(1)).await.unwrap();

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use embergrid_client::{Client, Map, Put, Row};
 use embergrid_core::{
-    partition::{Op, Origin, Outcome, PutMode, Request},
+    partition::{Op, Outcome, PutMode, ReplyTo, Request},
     store::{Parts, Record},
 };
 use embergrid_types::{Key, RequestId, Result, RowVersion, SessionId};
@@ -148,8 +148,8 @@ impl Histories {
         let id = RequestId { session: SessionId(1), number: self.requests };
         let request = Request {
             precedence: Default::default(),
-            turns: Vec::new(),
-            origin: Origin::default(),
+            ranks: Vec::new(),
+            reply_to: ReplyTo::default(),
             id: Some(id),
             acknowledged_below: 0,
             fingerprint: Default::default(),
@@ -208,7 +208,7 @@ fn record(row_version: RowVersion) -> Record {
         row_version,
         expires_at: None,
         unscored: false,
-        source_mark: None,
+        source_tag: None,
         lineage: Default::default(),
     })
 }

@@ -47,18 +47,18 @@ pub(super) fn run(arguments: &Arguments, report: &mut Report) -> Told<()> {
     let runtime = stage::runtime()?;
     let (cluster, load) = stage::begin(&runtime, arguments)?;
     let mut kills = Vec::new();
-    let killed: Told<()> = (0..arguments.kills).try_for_each(|turn| {
-        kills.push(kill_one(&cluster, &load, turn)?);
+    let killed: Told<()> = (0..arguments.kills).try_for_each(|round| {
+        kills.push(kill_one(&cluster, &load, round)?);
         Ok(())
     });
     add(report, &kills);
     stage::end(&runtime, load, &NODES, report, killed)
 }
 
-fn kill_one(cluster: &Cluster<'_>, load: &Load, turn: u64) -> Told<Kill> {
+fn kill_one(cluster: &Cluster<'_>, load: &Load, round: u64) -> Told<Kill> {
     calm(1.0);
     let status = cluster.wait_for("the cluster is whole", |status| is_whole(status, NODES.len()))?;
-    let target = choose(&status, turn.is_multiple_of(LEADER_EVERY))?;
+    let target = choose(&status, round.is_multiple_of(LEADER_EVERY))?;
     let node = Node::named(&target.name)?;
     load.waits(|waits| waits.begin(now()));
     node.kill()?;
@@ -80,7 +80,7 @@ fn kill_one(cluster: &Cluster<'_>, load: &Load, turn: u64) -> Told<Kill> {
     eprintln!(
         "kill {}: {} ({}primary of {}): callers waited {wait:.0?} at most, {slow} of them over {SLOW:?}; whole {:.1?} after its start, waits of {:.0?} \
          meanwhile",
-        turn + 1,
+        round + 1,
         target.name,
         if leads_control { "the control leader, " } else { "" },
         target.primaries,

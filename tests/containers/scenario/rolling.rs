@@ -24,13 +24,13 @@ pub(super) fn run(arguments: &Arguments, report: &mut Report) -> Told<()> {
     let runtime = stage::runtime()?;
     let (cluster, load) = stage::begin(&runtime, arguments)?;
     let mut rounds = Vec::new();
-    let turned = turn(&runtime, arguments, &cluster, &load, &mut rounds);
+    let restarted = restart_all(&runtime, arguments, &cluster, &load, &mut rounds);
     report.add("rounds", rounds);
-    let happened = turned.and_then(|()| stage::none_refused(&load));
+    let happened = restarted.and_then(|()| stage::none_refused(&load));
     stage::end(&runtime, load, &NODES, report, happened)
 }
 
-fn turn(
+fn restart_all(
     runtime: &Runtime,
     arguments: &Arguments,
     cluster: &Cluster<'_>,

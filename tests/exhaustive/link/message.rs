@@ -44,7 +44,7 @@ pub(super) struct Echo {
 
 /// An entry in a batch, as either end remembers it until the mark passes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub(super) struct Pending {
+pub(super) struct Unconfirmed {
     pub(super) batch: u8,
     pub(super) partition: usize,
     pub(super) seq: u8,

@@ -2,7 +2,7 @@
 
 use super::{
     Link, PARTITIONS,
-    message::{Acknowledgement, Batch, Echo, Pending, Record},
+    message::{Acknowledgement, Batch, Echo, Record, Unconfirmed},
     partition::{Backup, Holder, Partition},
     variants::Variant,
 };
@@ -28,7 +28,7 @@ pub(super) struct Receiver {
     pub(super) statuses: [Status; PARTITIONS],
     echo: Option<Echo>,
     /// The entries of attached partitions beyond the mark.
-    pending: Vec<Pending>,
+    unconfirmed: Vec<Unconfirmed>,
 }
 
 impl Receiver {
@@ -46,7 +46,7 @@ impl Receiver {
     /// streams (rule 87).
     pub(super) fn is_news(&self, batch: &Batch) -> bool {
         let is_heartbeat = batch.records.is_empty()
-            && (batch.stamp.is_some() || self.pending.iter().any(|entry| entry.batch <= batch.mark));
+            && (batch.stamp.is_some() || self.unconfirmed.iter().any(|entry| entry.batch <= batch.mark));
         batch.stream > self.stream
             || (batch.stream == self.stream && !self.is_broken && (batch.number > self.taken || is_heartbeat))
     }
@@ -101,7 +101,7 @@ impl Receiver {
                 return self.leave(partition, Status::Refused, backup, link);
             }
         };
-        self.pending.push(Pending { batch: self.taken, partition, seq });
+        self.unconfirmed.push(Unconfirmed { batch: self.taken, partition, seq });
     }
 
     /// Refuses a partition, if it is attached, before its backup adopts another configuration (rule 86).
@@ -114,7 +114,7 @@ impl Receiver {
     /// Ends an attachment. Its entries stay in the backup's log (rule 86).
     fn leave(&mut self, partition: usize, status: Status, backup: &mut Backup, link: &Link) {
         self.statuses[partition] = status;
-        self.pending.retain(|entry| entry.partition != partition);
+        self.unconfirmed.retain(|entry| entry.partition != partition);
         if link.has(Variant::DropsTailAtDetach) {
             backup.log = backup.log.prefix(backup.applied);
             backup.matched = backup.applied;
@@ -122,7 +122,7 @@ impl Receiver {
     }
 
     fn apply(&mut self, mark: u8, partitions: &mut [Partition]) {
-        for entry in self.pending.extract_if(.., |entry| entry.batch <= mark) {
+        for entry in self.unconfirmed.extract_if(.., |entry| entry.batch <= mark) {
             partitions[entry.partition].backup.apply(entry.seq);
         }
     }

@@ -4,7 +4,7 @@ use std::mem::take;
 
 use super::{
     Link, PARTITIONS,
-    message::{Acknowledgement, Batch, Echo, Pending, Record},
+    message::{Acknowledgement, Batch, Echo, Record, Unconfirmed},
     partition::Partition,
     variants::Variant,
 };
@@ -19,7 +19,7 @@ pub(super) struct Sender {
     /// For each attached partition, the batch with its `Attach`.
     pub(super) attached_in: [Option<u8>; PARTITIONS],
     /// The uncommitted entries of attached partitions, sorted by batch.
-    pub(super) pending: Vec<Pending>,
+    pub(super) unconfirmed: Vec<Unconfirmed>,
     /// The records of the next batch.
     records: Vec<(usize, Record)>,
     /// The mark of the last batch.
@@ -37,7 +37,7 @@ impl Sender {
 
     /// The commit mark (rule 88).
     fn mark(&self) -> u8 {
-        self.pending.first().map_or(self.sent, |entry| entry.batch - 1)
+        self.unconfirmed.first().map_or(self.sent, |entry| entry.batch - 1)
     }
 
     /// Whether a batch without a stamp would say anything.
@@ -54,7 +54,7 @@ impl Sender {
         }
         let seq = replicas.primary.log.len();
         self.records.push((partition, Record::Entry { epoch, seq }));
-        self.pending.push(Pending { batch: self.sent + 1, partition, seq });
+        self.unconfirmed.push(Unconfirmed { batch: self.sent + 1, partition, seq });
     }
 
     pub(super) fn attach(&mut self, partition: usize, replicas: &Partition, link: &Link) {
@@ -64,7 +64,7 @@ impl Sender {
         self.attached_in[partition] = Some(batch);
         self.records.push((partition, Record::Attach { epoch, end }));
         if !link.has(Variant::MarksPastAttach) {
-            self.pending.push(Pending { batch, partition, seq: end });
+            self.unconfirmed.push(Unconfirmed { batch, partition, seq: end });
         }
     }
 
@@ -75,7 +75,7 @@ impl Sender {
         }
         self.records.push((partition, Record::Detach));
         if !link.has(Variant::AcknowledgesDetached) {
-            self.pending.retain(|entry| entry.partition != partition);
+            self.unconfirmed.retain(|entry| entry.partition != partition);
         }
         replicas.send_frame();
     }
@@ -111,7 +111,7 @@ impl Sender {
                 replicas.primary.lease = replicas.primary.lease.max(echo.stamp);
             }
         }
-        for entry in self.pending.iter().filter(|entry| entry.batch <= ack.upto) {
+        for entry in self.unconfirmed.iter().filter(|entry| entry.batch <= ack.upto) {
             let primary = &mut partitions[entry.partition].primary;
             primary.acked = primary.acked.max(entry.seq);
         }
@@ -133,7 +133,7 @@ impl Sender {
         if link.has(Variant::CountsEarlierStream) {
             return true;
         }
-        let is_acknowledged = |entry: &Pending| {
+        let is_acknowledged = |entry: &Unconfirmed| {
             entry.batch <= ack.upto && entry.seq > partitions[entry.partition].primary.acked
         };
         let is_later = |echo: Echo| partitions.iter().any(|replicas| echo.stamp > replicas.primary.lease);
@@ -141,13 +141,13 @@ impl Sender {
             && (ack.is_broken
                 || ack.refused.contains(&true)
                 || ack.echo.is_some_and(is_later)
-                || self.pending.iter().any(is_acknowledged))
+                || self.unconfirmed.iter().any(is_acknowledged))
     }
 
     /// Forgets committed entries, and the order between the records of different partitions.
     pub(super) fn normalize(&mut self, partitions: &[Partition]) {
-        self.pending.retain(|entry| entry.seq > partitions[entry.partition].committed());
-        self.pending.sort_unstable();
+        self.unconfirmed.retain(|entry| entry.seq > partitions[entry.partition].committed());
+        self.unconfirmed.sort_unstable();
         self.records.sort_by_key(|(partition, _)| *partition);
     }
 }

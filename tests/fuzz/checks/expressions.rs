@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use embergrid_base::row::{Builder, Column, Kind, Parameter, Parameters, RowRef, Scalar, Schema, VectorRef};
 use embergrid_definitions::expr::{
-    Argument, Expr, Models, Predicate, RecordExpr, Scope, Select, SelectContext, Source, Statement,
+    Argument, Expr, Models, Predicate, RecordExpr, RowInput, Scope, Select, SelectContext, Statement,
     StepBudget, Update, bind,
 };
 use embergrid_types::{KeyKind, KeyRef, SchemaId, Timestamp};
@@ -89,14 +89,14 @@ pub fn read(text: &str) {
     let key = KeyRef::Str("{a}b");
     for row in ROWS.iter().map(|row| RowRef::new(&SCHEMA, row).expect("a row")) {
         let steps = StepBudget::for_row();
-        let source = Source::row(row, key, &steps);
-        let _ = expression.as_ref().map(|expression| expression.eval(&source).map(|value| value.as_f64()));
-        let _ = condition.as_ref().map(|condition| condition.matches(&source));
+        let row_input = RowInput::row(row, key, &steps);
+        let _ = expression.as_ref().map(|expression| expression.eval(&row_input).map(|value| value.as_f64()));
+        let _ = condition.as_ref().map(|condition| condition.matches(&row_input));
         if let Ok(Ok(row)) = update.as_ref().map(|update| update.apply(row, key)) {
             RowRef::new(&SCHEMA, &row).expect("an update gives a row");
         }
     }
     if let Ok(expression) = Expr::parse(text, &Scope::plain(None)) {
-        let _ = expression.eval(&Source::plain(b"value", KeyRef::I64(-1), &StepBudget::for_row()));
+        let _ = expression.eval(&RowInput::plain(b"value", KeyRef::I64(-1), &StepBudget::for_row()));
     }
 }

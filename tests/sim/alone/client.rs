@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use embergrid_core::partition::{Op, Origin, PutMode, Request, Ttl, View};
+use embergrid_core::partition::{Op, PutMode, ReplyTo, Request, Ttl, View};
 use embergrid_types::{Key, RequestId, RowVersion, SessionId};
 
 use crate::{dice::Dice, grid};
@@ -59,7 +59,7 @@ impl Client {
             }
         };
         let request = Request {
-            origin: Origin { connection: self.session.0 as u32, tag: number },
+            reply_to: ReplyTo { connection: self.session.0 as u32, tag: number },
             id: Some(RequestId { session: self.session, number }),
             acknowledged_below: self.watermark(),
             fingerprint: Default::default(),
@@ -68,7 +68,7 @@ impl Client {
             op,
             deadline_us: dice.percent(10).then(|| now_us + dice.between(500, 20_000)),
             precedence: Default::default(),
-            turns: Vec::new(),
+            ranks: Vec::new(),
         };
         self.next += 1;
         self.outstanding.insert(number, request.clone());

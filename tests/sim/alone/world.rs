@@ -9,9 +9,9 @@ use std::{
 use embergrid_base::row::RowRef;
 use embergrid_core::{
     binding::{Features, Matrix, Score, ScoreValue, Scores},
-    feed::{self, Feed, Source, SubscriberId},
+    feed::{self, Feed, FeedInput, SubscriberId},
     partition::{
-        Core, Effect, Input, Limits, Origin, Outcome, Request, ScoreTask, Setup, Ticket, Timing, View,
+        Core, Effect, Input, Limits, Outcome, ReplyTo, Request, ScoreTask, Setup, Ticket, Timing, View,
     },
 };
 use embergrid_definitions::expr::StepBudget;
@@ -83,7 +83,7 @@ enum Happening {
     Ask(u64),
     Arrive(Box<Request>),
     Retry(u64, u64),
-    Answer(Origin, Box<Result<Outcome, Error>>),
+    Answer(ReplyTo, Box<Result<Outcome, Error>>),
     Scored(Ticket, Result<Scores, Error>),
     View(Arc<View>),
     Lease,
@@ -220,7 +220,7 @@ impl<'p> World<'p> {
             Happening::Ask(session) => drop(self.ask(session)),
             Happening::Arrive(request) => return self.tell(Input::Request(request)),
             Happening::Retry(session, number) => self.retry(session, number),
-            Happening::Answer(origin, answer) => return self.answer(origin, *answer),
+            Happening::Answer(reply_to, answer) => return self.answer(reply_to, *answer),
             Happening::Scored(ticket, result) => return self.tell(Input::Scored { ticket, result }),
             Happening::View(view) => return self.tell(Input::View(view)),
             Happening::Lease => return self.renew(),
@@ -266,9 +266,9 @@ impl<'p> World<'p> {
         self.send(request);
     }
 
-    fn answer(&mut self, origin: Origin, answer: Result<Outcome, Error>) -> Result<(), String> {
-        let session = u64::from(origin.connection);
-        let number = origin.tag;
+    fn answer(&mut self, reply_to: ReplyTo, answer: Result<Outcome, Error>) -> Result<(), String> {
+        let session = u64::from(reply_to.connection);
+        let number = reply_to.tag;
         let client = self.clients.get_mut(&session).unwrap();
         if !client.outstanding.contains_key(&number) {
             return Ok(());
@@ -332,10 +332,10 @@ impl<'p> World<'p> {
                     self.oracle.entry(&entry)?;
                     self.history.insert(entry.position, follower::matching(&self.oracle, &self.view));
                 }
-                Effect::Reply { origin, answer } => {
+                Effect::Reply { reply_to, answer } => {
                     if !self.dice.percent(10) {
                         let delay = self.dice.between(50, 3_000);
-                        self.after(delay, Happening::Answer(origin, Box::new(answer)));
+                        self.after(delay, Happening::Answer(reply_to, Box::new(answer)));
                     }
                 }
                 other @ (Effect::Send { .. }
@@ -365,7 +365,8 @@ impl<'p> World<'p> {
         let mut effects = Vec::new();
         let reader = self.core.reader();
         let steps = StepBudget::new(u64::MAX);
-        let source = Source { log: self.core.log(), reader: &reader, view: self.core.view(), steps: &steps };
+        let source =
+            FeedInput { log: self.core.log(), reader: &reader, view: self.core.view(), steps: &steps };
         self.feed.advance(&source, &mut effects);
         self.deliver(effects)
     }
@@ -374,7 +375,8 @@ impl<'p> World<'p> {
         let mut effects = Vec::new();
         let reader = self.core.reader();
         let steps = StepBudget::new(u64::MAX);
-        let source = Source { log: self.core.log(), reader: &reader, view: self.core.view(), steps: &steps };
+        let source =
+            FeedInput { log: self.core.log(), reader: &reader, view: self.core.view(), steps: &steps };
         self.feed.handle(input, &source, &mut effects);
         self.feed.advance(&source, &mut effects);
         self.deliver(effects)

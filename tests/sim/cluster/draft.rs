@@ -2,10 +2,10 @@
 
 use embergrid_base::session::Operation;
 use embergrid_core::{
-    partition::{Op, Origin, Outcome, Request},
+    partition::{Op, Outcome, ReplyTo, Request},
     store::Record,
 };
-use embergrid_types::{Error, Fingerprint, Key, MapId, PartitionId, RequestId, SessionId, Turn};
+use embergrid_types::{BatchRank, Error, Fingerprint, Key, MapId, PartitionId, RequestId, SessionId};
 
 /// What an operation has in a frame beside its key and its value.
 const HEADER_BYTES: usize = 24;
@@ -23,7 +23,7 @@ pub(crate) struct Draft {
     pub(crate) map: MapId,
     pub(crate) key: Key,
     pub(crate) action: Action,
-    pub(crate) turns: Vec<Turn>,
+    pub(crate) ranks: Vec<BatchRank>,
 }
 
 #[derive(Clone, Debug)]
@@ -81,13 +81,13 @@ impl Sent {
     /// What a partition is asked in a session; none for a read.
     pub(crate) fn request(
         &self,
-        origin: Origin,
+        reply_to: ReplyTo,
         session: SessionId,
         acknowledged_below: u64,
     ) -> Option<Request> {
         let Action::Write(op) = &self.draft.action else { return None };
         Some(Request {
-            origin,
+            reply_to,
             id: self.id(session),
             acknowledged_below: if self.has_own_key(session) { 0 } else { acknowledged_below },
             fingerprint: Fingerprint(self.keyed_until_us.map_or(0, |_| self.draft.call.into())),
@@ -96,7 +96,7 @@ impl Sent {
             op: op.clone(),
             deadline_us: None,
             precedence: Default::default(),
-            turns: self.draft.turns.clone(),
+            ranks: self.draft.ranks.clone(),
         })
     }
 }

@@ -7,7 +7,7 @@
 //! - `network`, `channel`, `control`: what lies between them;
 //! - `clients`, `subscriber`: who uses the cluster;
 //! - `connection`, `stream`, `draft`: how clients do;
-//! - `topic`, `origin`, `target`: what a source reads, and sinks write;
+//! - `topic`, `upstream`, `target`: what a source reads, and sinks write;
 //! - `owed`, `places`: what nodes keep for them, and tell them;
 //! - `faults`: what goes wrong;
 //! - `oracle`: what must hold all the same;
@@ -26,7 +26,6 @@ mod machine;
 mod models;
 mod network;
 mod oracle;
-mod origin;
 mod owed;
 mod places;
 mod process;
@@ -36,6 +35,7 @@ mod subscriber;
 mod target;
 mod topic;
 mod trace;
+mod upstream;
 mod world;
 
 pub(crate) use faults::Trouble;

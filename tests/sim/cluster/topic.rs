@@ -114,7 +114,7 @@ impl Topic {
         &self.logs[split.identity.parse::<usize>().unwrap()]
     }
 
-    /// Appends a record of the [origin](super::origin) to the last split.
+    /// Appends a record of the [origin](super::upstream) to the last split.
     pub(crate) fn push(&mut self, decoded: Decoded, produced_us: u64) {
         let content = Content::Valid(Write::of(decoded));
         let log = self.logs.last_mut().unwrap();

@@ -101,10 +101,10 @@ impl Seen {
         let (ops, below) = rig.frame(link);
         for (tag, number) in ops {
             assert_eq!(self.in_flight.insert(tag, link), None, "it is in flight already");
-            let pending = &rig.session.pending[tag as usize];
-            let call = pending.caller.expect("no deadline has passed").call;
+            let unanswered = &rig.session.unanswered[tag as usize];
+            let call = unanswered.caller.expect("no deadline has passed").call;
             assert!(!self.answered.contains(&call), "it was answered");
-            assert_eq!(pending.op.is_write, number != 0);
+            assert_eq!(unanswered.op.is_write, number != 0);
             if number != 0 {
                 assert!(number >= below && number < below + u64::from(LIMITS.max_outstanding));
                 assert_eq!(*self.numbers.entry(call).or_insert(number), number, "its number has changed");

@@ -1,6 +1,6 @@
 //! The record of a provider's user follows its tokens.
 
-use embergrid_api::resource::Source;
+use embergrid_api::resource::ResourceFile;
 use embergrid_types::Timestamp;
 
 use super::{
@@ -22,7 +22,7 @@ const PROVIDER: &str =
 
 fn with_provider() -> Catalog {
     let mut catalog = cluster(1, 1, 0, 1);
-    let source = Source { place: "test".into(), text: PROVIDER.into() };
+    let source = ResourceFile { place: "test".into(), text: PROVIDER.into() };
     applied(&mut catalog, &add("ops", &["all"], "secret"));
     applied(&mut catalog, &Command::Apply(ChangeSet::parse(&[source], None).unwrap()));
     catalog

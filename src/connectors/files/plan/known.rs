@@ -25,9 +25,9 @@ use embergrid_types::Offset;
 
 use super::{Losses, Planner};
 use crate::files::{
+    file_checkpoint::{Extent, FileCheckpoint},
     framing::Checksum,
     listing::{File, Place, tag},
-    mark::{Extent, Mark},
     registry::{Entry, Registry},
     warnings::Finding,
 };
@@ -45,13 +45,20 @@ pub(super) const MEMORY_US: u64 = 60_000_000;
 impl<'a> Planner<'a> {
     /// Binds each entry to the file that continues it, and handles the entries that have none.
     pub(super) fn locate_known(&mut self, registry: &mut Registry) {
-        let mut entries: Vec<_> =
-            registry.entries.values_mut().filter(|entry| entry.mark.extent != Extent::Copy).collect();
+        let mut entries: Vec<_> = registry
+            .entries
+            .values_mut()
+            .filter(|entry| entry.file_checkpoint.extent != Extent::Copy)
+            .collect();
         self.note_superseded(&mut entries);
 
         // A rewritten file has two entries with its inode, and belongs to the later one.
         entries.sort_by_key(|entry| {
-            (entry.file.is_none(), entry.mark.is_absent, Reverse(entry.split.as_ref().map(|split| split.id)))
+            (
+                entry.file.is_none(),
+                entry.file_checkpoint.is_absent,
+                Reverse(entry.split.as_ref().map(|split| split.id)),
+            )
         });
         let known_count = entries.len();
         entries.retain_mut(|entry| !self.find_same(entry));
@@ -62,9 +69,9 @@ impl<'a> Planner<'a> {
 
         let are_all_gone = entries.len() == known_count;
         for entry in entries {
-            let is_first_miss = entry.missing_us.is_none() && !entry.mark.is_absent;
+            let is_first_miss = entry.missing_us.is_none() && !entry.file_checkpoint.is_absent;
             if is_first_miss {
-                self.undecided.insert(entry.mark.head);
+                self.undecided.insert(entry.file_checkpoint.head);
                 self.plan.is_in_doubt = true;
             } else if self.find_short_copy(entry) {
                 continue;
@@ -79,10 +86,13 @@ impl<'a> Planner<'a> {
     /// Marks as superseded the entries whose file was read and has gone, and whose path another entry has
     /// taken.
     fn note_superseded(&mut self, entries: &mut [&mut Entry]) {
-        let taken_paths: BTreeSet<_> =
-            entries.iter().filter(|entry| !entry.has_gone()).map(|entry| entry.mark.path).collect();
+        let taken_paths: BTreeSet<_> = entries
+            .iter()
+            .filter(|entry| !entry.has_gone())
+            .map(|entry| entry.file_checkpoint.path)
+            .collect();
         for entry in entries {
-            let Mark { head, path, extent, .. } = entry.mark;
+            let FileCheckpoint { head, path, extent, .. } = entry.file_checkpoint;
             entry.is_superseded = entry.has_gone()
                 && extent != Extent::Unread
                 && (entry.is_superseded || taken_paths.contains(&path));
@@ -95,7 +105,9 @@ impl<'a> Planner<'a> {
     /// Tries the file with the entry's inode, or a lake file's path. Returns whether the search is over.
     fn find_same(&mut self, entry: &mut Entry) -> bool {
         let earlier = entry.file.take();
-        let Some(file) = self.free_file(entry.mark.head, entry.mark.inode) else { return false };
+        let Some(file) = self.free_file(entry.file_checkpoint.head, entry.file_checkpoint.inode) else {
+            return false;
+        };
         if self.find_replacement(entry, file) {
             return true;
         }
@@ -104,13 +116,13 @@ impl<'a> Planner<'a> {
         // verified, and not the whole file each time.
         let is_long_append = earlier.is_some_and(|earlier| file.extends(&earlier)) && file.size > SHORT_BYTES;
         let from = if is_long_append { entry.anchor } else { Offset::ZERO };
-        let is_unchanged = file.version == entry.mark.version;
+        let is_unchanged = file.version == entry.file_checkpoint.version;
         let continues = if is_unchanged { Some(true) } else { self.continues(entry, file, from) };
 
         match continues {
             Some(false) => return false,
             Some(true) => {
-                if !is_unchanged && entry.mark.is_absent {
+                if !is_unchanged && entry.file_checkpoint.is_absent {
                     self.report_continued(entry, file);
                 }
                 self.bind(entry, file);
@@ -128,8 +140,8 @@ impl<'a> Planner<'a> {
     /// leaves it. It does not wait for late writes to the deleted file. Returns whether the entry was moved.
     fn find_replacement(&mut self, entry: &mut Entry, file: &File) -> bool {
         if file.place != Place::Deleted
-            || file.version != entry.mark.version
-            || entry.mark.extent == Extent::Unread
+            || file.version != entry.file_checkpoint.version
+            || entry.file_checkpoint.extent == Extent::Unread
         {
             return false;
         }
@@ -148,7 +160,7 @@ impl<'a> Planner<'a> {
     /// Whether `file` begins with the content that was read for `entry`. The bytes before `from` are taken on
     /// trust. Returns `None` if the file cannot be read now.
     fn continues(&mut self, entry: &Entry, file: &Arc<File>, from: Offset) -> Option<bool> {
-        let is_at_path = file.place == Place::Listed && tag(&file.path) == entry.mark.path;
+        let is_at_path = file.place == Place::Listed && tag(&file.path) == entry.file_checkpoint.path;
         let position = entry.position();
 
         // Content that returns to its path after other content was there is a new version.
@@ -192,10 +204,12 @@ impl<'a> Planner<'a> {
 
     /// The free files with the entry's fingerprint, likeliest first.
     fn candidates(&self, entry: &Entry) -> Vec<&'a Arc<File>> {
-        let head = entry.mark.head;
+        let head = entry.file_checkpoint.head;
         let mut files: Vec<_> =
             self.free.range((head, 0, 0)..=(head, u32::MAX, u64::MAX)).map(|(_, file)| *file).collect();
-        files.sort_by_key(|file| Reverse((file.place, tag(&file.path) == entry.mark.path, file.modified)));
+        files.sort_by_key(|file| {
+            Reverse((file.place, tag(&file.path) == entry.file_checkpoint.path, file.modified))
+        });
         files.truncate(MAX_CANDIDATES);
         files
     }
@@ -203,15 +217,15 @@ impl<'a> Planner<'a> {
     /// Tries the other files with the entry's fingerprint. Returns whether the search is over for this
     /// listing.
     fn find_successor(&mut self, entry: &mut Entry) -> bool {
-        let mut is_unsure = self.listing.unreadable.contains(&entry.mark.inode);
+        let mut is_unsure = self.listing.unreadable.contains(&entry.file_checkpoint.inode);
         for file in self.candidates(entry) {
             match self.continues(entry, file, Offset::ZERO) {
                 Some(true) => {
                     // Compression, `copytruncate` and a replacement at the same path are routine. Any other
                     // match may be a coincidence, so the user is told that records are skipped.
                     let is_rotation = !file.is_plain() || self.is_truncated(entry, file);
-                    let is_expected =
-                        !entry.mark.is_absent && (is_rotation || tag(&file.path) == entry.mark.path);
+                    let is_expected = !entry.file_checkpoint.is_absent
+                        && (is_rotation || tag(&file.path) == entry.file_checkpoint.path);
                     if !is_expected {
                         self.report_continued(entry, file);
                     }
@@ -227,20 +241,20 @@ impl<'a> Planner<'a> {
         }
 
         // A file that cannot be read now may be the successor, so the entry waits for it for a while.
-        if !is_unsure || entry.mark.is_absent || self.losses == Losses::Accept {
+        if !is_unsure || entry.file_checkpoint.is_absent || self.losses == Losses::Accept {
             return false;
         }
         let missing_since_us = *entry.missing_us.get_or_insert(self.now_us);
         if self.now_us >= missing_since_us + DOUBT_US {
             return false;
         }
-        self.undecided.insert(entry.mark.head);
+        self.undecided.insert(entry.file_checkpoint.head);
         true
     }
 
     /// Whether the entry's inode is still at its path while `copy` is another file, as after `copytruncate`.
     fn is_truncated(&self, entry: &Entry, copy: &File) -> bool {
-        let Mark { path, inode, .. } = entry.mark;
+        let FileCheckpoint { path, inode, .. } = entry.file_checkpoint;
         copy.inode != inode && self.listing.paths.get(&path).is_some_and(|(_, present)| *present == inode)
     }
 
@@ -249,7 +263,7 @@ impl<'a> Planner<'a> {
     /// With `copytruncate`, lines may be written and read between the copy and the truncation. The copy is
     /// then shorter than the entry's position, and would otherwise be read again as a new file.
     fn find_short_copy(&mut self, entry: &mut Entry) -> bool {
-        if entry.mark.is_absent {
+        if entry.file_checkpoint.is_absent {
             return false;
         }
         let is_copy =
@@ -261,12 +275,14 @@ impl<'a> Planner<'a> {
         }
 
         // The checksums can be compared only if the copy reaches as far as the entry's checkpoint.
-        let Some(end) = self.contents.offset(file, Offset::ZERO, entry.mark.end.major) else { return false };
-        if length >= entry.mark.end.major && end != entry.mark.end {
+        let Some(end) = self.contents.offset(file, Offset::ZERO, entry.file_checkpoint.end.major) else {
+            return false;
+        };
+        if length >= entry.file_checkpoint.end.major && end != entry.file_checkpoint.end {
             return false;
         }
 
-        entry.mark.end = end;
+        entry.file_checkpoint.end = end;
         entry.anchor = Offset::ZERO;
         if let Some(split) = &mut entry.split {
             split.furthest = end;
@@ -289,7 +305,7 @@ impl<'a> Planner<'a> {
 
     /// Makes `file` the file of the entry, and decides whether it has unread records.
     fn bind(&mut self, entry: &mut Entry, file: &Arc<File>) {
-        let Mark { version, end, extent, .. } = entry.mark;
+        let FileCheckpoint { version, end, extent, .. } = entry.file_checkpoint;
         let extent = if version != file.version {
             if self.contents.length(file) == Some(end.major) { Extent::Read } else { Extent::Unread }
         } else if extent == Extent::Tail && file.is_complete {
@@ -299,13 +315,13 @@ impl<'a> Planner<'a> {
             extent
         };
 
-        entry.mark = Mark::new(file, end, extent);
+        entry.file_checkpoint = FileCheckpoint::new(file, end, extent);
         entry.file = Some(file.clone());
         entry.missing_us = None;
         entry.is_unaccounted = false;
         // A moved file still shows its former path, which is no longer its own.
         if file.place == Place::Moved {
-            entry.mark.path = 0;
+            entry.file_checkpoint.path = 0;
         }
         if let Some(split) = &mut entry.split {
             split.farewell = None;
@@ -317,14 +333,14 @@ impl<'a> Planner<'a> {
     fn miss(&mut self, entry: &mut Entry) {
         // An earlier task has read this file to its end before it went, so nothing is lost.
         if let Some(split) = &mut entry.split
-            && let Some(mark) = split.farewell.take()
+            && let Some(file_checkpoint) = split.farewell.take()
         {
-            entry.mark = mark;
+            entry.file_checkpoint = file_checkpoint;
             split.is_cut = true;
         }
 
         // A lake file that changes after it was read is not read again.
-        let Mark { head, inode, path, extent, is_absent, .. } = entry.mark;
+        let FileCheckpoint { head, inode, path, extent, is_absent, .. } = entry.file_checkpoint;
         let new_version = self.free_file(head, inode).filter(|file| file.is_lake());
         if let Some(file) = new_version
             && extent == Extent::Read
@@ -332,7 +348,7 @@ impl<'a> Planner<'a> {
         {
             match self.losses {
                 Losses::Report => self.plan.findings.push(Finding::Changed(file.name.clone())),
-                Losses::Accept => entry.mark.version = file.version,
+                Losses::Accept => entry.file_checkpoint.version = file.version,
             }
             self.claim(file);
             return;
@@ -351,7 +367,7 @@ impl<'a> Planner<'a> {
                 self.plan.findings.push(Finding::Replaced(name.clone()));
             }
         }
-        entry.mark.is_absent = true;
+        entry.file_checkpoint.is_absent = true;
         if extent != Extent::Unread {
             return;
         }
@@ -368,7 +384,12 @@ impl<'a> Planner<'a> {
 
         // The unread records are given up. No version was read to its end, so the version is cleared, and a
         // file that returns is examined again.
-        entry.mark = Mark { version: 0, end: entry.position(), extent: Extent::Read, ..entry.mark };
+        entry.file_checkpoint = FileCheckpoint {
+            version: 0,
+            end: entry.position(),
+            extent: Extent::Read,
+            ..entry.file_checkpoint
+        };
         if let Some(split) = &mut entry.split {
             split.is_cut = true;
         }
@@ -384,7 +405,7 @@ impl<'a> Planner<'a> {
         // Retention routinely deletes the oldest rotations, so a rotation counts only if no known file is
         // left.
         let was_unaccounted = std::mem::take(&mut entry.is_unaccounted);
-        if was_unaccounted && entry.split.is_none() && (entry.mark.is_active || are_all_gone) {
+        if was_unaccounted && entry.split.is_none() && (entry.file_checkpoint.is_active || are_all_gone) {
             self.plan.findings.push(Finding::Gap);
         }
     }
@@ -395,12 +416,13 @@ impl<'a> Planner<'a> {
         let is_crowded = registry.entries.len() > MAX_FINISHED_FILES;
         let is_blind = self.listing.is_blind();
         registry.entries.retain(|_, entry| {
-            let is_gone = entry.mark.is_absent && entry.split.is_none();
+            let is_gone = entry.file_checkpoint.is_absent && entry.split.is_none();
             if !is_gone {
                 return true;
             }
             let is_recent = entry.missing_us.is_none_or(|since_us| self.now_us < since_us + MEMORY_US);
-            let may_return = is_recent || is_blind || self.listing.unreadable.contains(&entry.mark.inode);
+            let may_return =
+                is_recent || is_blind || self.listing.unreadable.contains(&entry.file_checkpoint.inode);
             may_return && !is_crowded
         });
     }

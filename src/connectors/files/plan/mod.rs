@@ -27,8 +27,8 @@ use std::{
 use embergrid_types::Offset;
 
 use super::{
+    file_checkpoint::Extent,
     listing::{File, Listing},
-    mark::Extent,
     registry::Registry,
     warnings::Finding,
 };
@@ -48,12 +48,12 @@ pub(super) trait Contents {
 /// A file that has unread records, and waits to be opened as a split.
 pub(super) struct Waiting {
     pub(super) file: Arc<File>,
-    pub(super) origin: Origin,
+    pub(super) kinship: Kinship,
 }
 
 /// The relation of a waiting file to the known ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Origin {
+pub(super) enum Kinship {
     /// The file continues the entry of this key.
     Known(u64),
     /// The file begins like another file, and then differs.
@@ -108,43 +108,46 @@ pub(super) fn plan(
     losses: Losses,
     now_us: u64,
 ) -> Plan {
-    let marks = registry.entries.values().map(|entry| entry.mark);
+    let file_checkpoints = registry.entries.values().map(|entry| entry.file_checkpoint);
     let mut planner = Planner {
         listing,
         contents,
         losses,
         now_us,
         free: listing.files.iter().map(|file| (slot(file), file)).collect(),
-        copies: marks.filter(|mark| mark.extent == Extent::Copy).map(|mark| mark.version).collect(),
+        copies: file_checkpoints
+            .filter(|file_checkpoint| file_checkpoint.extent == Extent::Copy)
+            .map(|file_checkpoint| file_checkpoint.version)
+            .collect(),
         undecided: BTreeSet::new(),
         superseded: BTreeSet::new(),
         plan: Plan::default(),
     };
 
     planner.locate_known(registry);
-    let mut origins = planner.classify_unknown(registry);
+    let mut kinships = planner.classify_unknown(registry);
     planner.forget(registry);
 
     let mut plan = planner.plan;
     for (key, entry) in &registry.entries {
-        match (&entry.file, entry.mark.extent) {
+        match (&entry.file, entry.file_checkpoint.extent) {
             (Some(file), Extent::Unread) if entry.split.is_none() => {
-                origins.insert(file.id, Origin::Known(*key));
+                kinships.insert(file.id, Kinship::Known(*key));
             }
             (Some(file), Extent::Tail) => {
-                plan.findings.push(Finding::Tail(file.name.clone(), entry.mark.end.major));
+                plan.findings.push(Finding::Tail(file.name.clone(), entry.file_checkpoint.end.major));
             }
             _ => {}
         }
     }
 
     for file in &listing.files {
-        if let Some(&origin) = origins.get(&file.id) {
-            plan.waiting.push(Waiting { file: file.clone(), origin });
+        if let Some(&kinship) = kinships.get(&file.id) {
+            plan.waiting.push(Waiting { file: file.clone(), kinship });
         }
     }
     // The rest of a rotated log precedes its successor, whatever their names.
-    plan.waiting.sort_by_key(|waiting| !matches!(waiting.origin, Origin::Known(_)));
+    plan.waiting.sort_by_key(|waiting| !matches!(waiting.kinship, Kinship::Known(_)));
     plan
 }
 

@@ -74,10 +74,10 @@ impl World {
         }
     }
 
-    fn open(&mut self, Waiting { file, origin }: Waiting) {
-        self.findings.extend((origin == Origin::Alike).then(|| Finding::Alike(file.name.clone())));
-        let key = match origin {
-            Origin::Known(key) => key,
+    fn open(&mut self, Waiting { file, kinship }: Waiting) {
+        self.findings.extend((kinship == Kinship::Alike).then(|| Finding::Alike(file.name.clone())));
+        let key = match kinship {
+            Kinship::Known(key) => key,
             _ => self.registry.add(&file, Offset::ZERO, Extent::Unread),
         };
         self.last_id += 1;
@@ -94,9 +94,9 @@ impl World {
                 entries.find(|entry| entry.split.as_ref().is_some_and(|split| split.id == *id)).unwrap();
             if let Some(file) = entry.unread().cloned() {
                 self.read.extend(self.contents[&file.version].chars().skip(watermark.major as usize));
-                entry.advance(self.contents.offset(&file, entry.mark.end, u64::MAX).unwrap());
+                entry.advance(self.contents.offset(&file, entry.file_checkpoint.end, u64::MAX).unwrap());
                 entry.drain(&file);
-                *watermark = entry.mark.end.max(*watermark);
+                *watermark = entry.file_checkpoint.end.max(*watermark);
             }
             entry.split.as_mut().unwrap().is_released = self.releases;
         }

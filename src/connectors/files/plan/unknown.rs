@@ -9,10 +9,10 @@ use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 
 use embergrid_types::Offset;
 
-use super::{Origin, Planner, rotations::Rotations};
+use super::{Kinship, Planner, rotations::Rotations};
 use crate::files::{
+    file_checkpoint::Extent,
     listing::{File, Place, tag},
-    mark::Extent,
     registry::Registry,
     warnings::Finding,
 };
@@ -24,11 +24,11 @@ const SAMPLE_BYTES: u64 = 32 << 10;
 
 impl<'a> Planner<'a> {
     /// Registers the copies among the free files, and returns the new files by id.
-    pub(super) fn classify_unknown(&mut self, registry: &mut Registry) -> BTreeMap<u64, Origin> {
+    pub(super) fn classify_unknown(&mut self, registry: &mut Registry) -> BTreeMap<u64, Kinship> {
         // The files that may have copies, by fingerprint, oldest first.
         let mut originals = BTreeMap::<u64, Vec<Arc<File>>>::new();
-        for entry in registry.entries.values().filter(|entry| entry.mark.extent != Extent::Copy) {
-            let files = originals.entry(entry.mark.head).or_default();
+        for entry in registry.entries.values().filter(|entry| entry.file_checkpoint.extent != Extent::Copy) {
+            let files = originals.entry(entry.file_checkpoint.head).or_default();
             if let Some(file) = &entry.file {
                 files.push(file.clone());
             }
@@ -42,7 +42,7 @@ impl<'a> Planner<'a> {
         self.undecided.extend(deleted.map(|file| file.head));
         self.keep_copies(registry);
 
-        let mut origins = BTreeMap::new();
+        let mut kinships = BTreeMap::new();
         for file in self.wanted(originals.values().flatten(), registry.started_ms) {
             // Only logs have copies: Parquet files and objects are identified by their paths.
             let alike = if file.is_lake() { None } else { originals.get(&file.head) };
@@ -58,28 +58,29 @@ impl<'a> Planner<'a> {
                     registry.add(file, Offset::ZERO, Extent::Copy);
                 }
                 Some(false) if !self.undecided.contains(&file.head) => {
-                    origins.insert(file.id, if alike.is_some() { Origin::Alike } else { Origin::New });
+                    kinships.insert(file.id, if alike.is_some() { Kinship::Alike } else { Kinship::New });
                     originals.entry(file.head).or_default().push(file.clone());
                 }
                 // The file is left to a later listing.
                 _ => {}
             }
         }
-        origins
+        kinships
     }
 
     /// Claims the files that are known as copies, and forgets the copies that have changed or gone. A copy
     /// stays one until it changes, even if it outlives its original.
     fn keep_copies(&mut self, registry: &mut Registry) {
         registry.entries.retain(|_, entry| {
-            let mark = entry.mark;
-            if mark.extent != Extent::Copy {
+            let file_checkpoint = entry.file_checkpoint;
+            if file_checkpoint.extent != Extent::Copy {
                 return true;
             }
 
             entry.file = None;
-            let Some(file) =
-                self.free_file(mark.head, mark.inode).filter(|file| file.version == mark.version)
+            let Some(file) = self
+                .free_file(file_checkpoint.head, file_checkpoint.inode)
+                .filter(|file| file.version == file_checkpoint.version)
             else {
                 // If nothing matches at all, as on an empty mount point, the copy may only be out of sight.
                 return !self.listing.has_match;

@@ -6,7 +6,7 @@
 use embergrid_base::row::Scalar;
 use embergrid_types::{Error, Result};
 
-use super::schema::{Origin, RecordField, Schema, Type};
+use super::schema::{FieldValue, RecordField, Schema, Type};
 use crate::decode::tree::{Datum, Logical, MAX_VALUES, Member};
 
 /// The deepest nesting of types, in which unions and references count too.
@@ -94,10 +94,10 @@ impl<'a> Cursor<'a> {
     fn members(&mut self, fields: &'a [RecordField], depth: usize) -> Result<Vec<Member<'a>>> {
         let mut members: Vec<Member<'a>> = Vec::new();
         for field in fields {
-            let value = match &field.origin {
-                Origin::Written(ty) => self.datum(ty, depth)?,
-                Origin::Default(value) => self.copy(value)?,
-                Origin::Alias(index) => self.copy(&members[*index].1)?,
+            let value = match &field.field_value {
+                FieldValue::Written(ty) => self.datum(ty, depth)?,
+                FieldValue::Default(value) => self.copy(value)?,
+                FieldValue::Alias(index) => self.copy(&members[*index].1)?,
             };
             members.push((field.name.as_str().into(), value));
         }

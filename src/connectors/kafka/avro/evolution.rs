@@ -11,7 +11,7 @@ use serde_json::{Map, Value};
 
 use super::{
     datum::MAX_DEPTH,
-    schema::{Origin, RecordField, Schema, Type},
+    schema::{FieldValue, RecordField, Schema, Type},
 };
 use crate::decode::tree::{Datum, MAX_VALUES, Member};
 
@@ -35,16 +35,17 @@ impl Schema {
                 if known.contains_key(&field.name) {
                     continue;
                 }
-                let origin = if let Some(index) = field.aliases.iter().find_map(|alias| known.get(alias)) {
-                    Origin::Alias(*index)
+                let field_value = if let Some(index) = field.aliases.iter().find_map(|alias| known.get(alias))
+                {
+                    FieldValue::Alias(*index)
                 } else if let (Some(ty), Some(default)) = (field.written_type(), &field.default) {
-                    Origin::Default(defaults.value(ty, default))
+                    FieldValue::Default(defaults.value(ty, default))
                 } else {
                     continue;
                 };
                 fields.push(RecordField {
                     name: field.name.clone(),
-                    origin,
+                    field_value,
                     aliases: Vec::new(),
                     default: None,
                 });
@@ -135,6 +136,6 @@ impl Defaults<'_> {
 
 impl RecordField {
     fn written_type(&self) -> Option<&Type> {
-        if let Origin::Written(ty) = &self.origin { Some(ty) } else { None }
+        if let FieldValue::Written(ty) = &self.field_value { Some(ty) } else { None }
     }
 }

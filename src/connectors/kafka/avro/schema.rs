@@ -42,7 +42,7 @@ pub(super) enum Type {
 
 pub(super) struct RecordField {
     pub(super) name: String,
-    pub(super) origin: Origin,
+    pub(super) field_value: FieldValue,
     /// The field's earlier names.
     pub(super) aliases: Vec<String>,
     /// The field's value in the records of earlier schemas.
@@ -50,7 +50,7 @@ pub(super) struct RecordField {
 }
 
 /// The provenance of a field's value. A field is written in the data unless a later schema has added it.
-pub(super) enum Origin {
+pub(super) enum FieldValue {
     Written(Type),
     Default(Datum<'static>),
     /// A copy of the record's earlier field at this index.
@@ -152,7 +152,7 @@ fn define(kind: &str, json: &Value, namespace: &str, named: &mut HashMap<String,
             let field = |field: &Value| {
                 Some(RecordField {
                     name: text(&field["name"])?,
-                    origin: Origin::Written(parse_type(field.get("type")?, namespace, named)?),
+                    field_value: FieldValue::Written(parse_type(field.get("type")?, namespace, named)?),
                     aliases: field["aliases"].as_array().into_iter().flatten().filter_map(text).collect(),
                     default: field.get("default").cloned(),
                 })

@@ -87,7 +87,7 @@ struct Partition {
 impl Partition {
     /// The Kafka offset below which all records are committed in the grid.
     fn committed_offset(&self) -> u64 {
-        match self.writer.first_pending() {
+        match self.writer.first_unwritten() {
             // An item's offset is the one after its record, unless `minor` places it within the record.
             Some(offset) if offset.minor == 0 => offset.major.saturating_sub(1),
             Some(offset) => offset.major,

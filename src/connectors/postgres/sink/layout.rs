@@ -27,7 +27,7 @@ pub(super) struct Output {
     pub(super) kind: Kind,
     /// Whether the column is the map's key or affinity.
     is_key: bool,
-    origin: Origin,
+    map_part: MapPart,
 }
 
 impl Output {
@@ -51,7 +51,7 @@ impl Output {
 
 /// The part of a stored record that a column's value comes from.
 #[derive(Clone, Copy)]
-enum Origin {
+enum MapPart {
     Key,
     /// The column with this index in the map's schema.
     Column(usize),
@@ -69,19 +69,19 @@ pub(super) struct Layout {
 impl Layout {
     /// All columns of a map, with the types of a table that the sink creates.
     pub(super) fn of_map(map: &Map) -> Self {
-        let output = |name: &str, kind, is_key, origin| Output {
+        let output = |name: &str, kind, is_key, map_part| Output {
             name: name.into(),
             type_name: type_name(kind).into(),
             kind,
             is_key,
-            origin,
+            map_part,
         };
 
         let key_kind = Kind::of_key(map.key_kind);
         let mut columns =
-            vec![output(map.key_name.as_deref().unwrap_or("__key"), key_kind, true, Origin::Key)];
+            vec![output(map.key_name.as_deref().unwrap_or("__key"), key_kind, true, MapPart::Key)];
         let Some(schema) = map.schema() else {
-            columns.push(output("value", Kind::Bytes, false, Origin::Value));
+            columns.push(output("value", Kind::Bytes, false, MapPart::Value));
             return Layout { columns, keys: 1 };
         };
 
@@ -91,7 +91,7 @@ impl Layout {
             }
             let place = if column.is_affinity { 1 } else { columns.len() };
             columns
-                .insert(place, output(&column.name, column.kind, column.is_affinity, Origin::Column(index)));
+                .insert(place, output(&column.name, column.kind, column.is_affinity, MapPart::Column(index)));
         }
 
         let keys = if schema.affinity().is_some() { 2 } else { 1 };
@@ -160,10 +160,10 @@ impl Layout {
         let row = map.schema().map(|schema| RowRef::trusted(schema, record.value())).transpose()?;
 
         let cell = |column: &Output| {
-            let value = match column.origin {
-                Origin::Key => key,
-                Origin::Column(index) => row.as_ref().map_or(Scalar::Null, |row| row.value(index)),
-                Origin::Value => Scalar::Bytes(record.value()),
+            let value = match column.map_part {
+                MapPart::Key => key,
+                MapPart::Column(index) => row.as_ref().map_or(Scalar::Null, |row| row.value(index)),
+                MapPart::Value => Scalar::Bytes(record.value()),
             };
             Cell { value, is_array: column.type_name.ends_with("[]") }
         };
@@ -231,7 +231,7 @@ mod tests {
             type_name: type_name.into(),
             kind: Kind::F32,
             is_key: false,
-            origin: Origin::Column(0),
+            map_part: MapPart::Column(0),
         };
         assert_eq!(
             [score("real").parameter_type(), score("numeric").parameter_type()],

@@ -28,7 +28,8 @@ use crate::{
 };
 
 /// The columns of the table of marked keys: `c1` is the key, and `c2` the affinity.
-pub(super) const MARKS: &str = "(sink text NOT NULL, partition integer NOT NULL, c1 text, c2 text)";
+pub(super) const PROGRESS_COLUMNS: &str =
+    "(sink text NOT NULL, partition integer NOT NULL, c1 text, c2 text)";
 const FETCH: &str = "FETCH 4096 FROM unmarked";
 
 /// The state of one sink's mark and sweep.
@@ -36,7 +37,7 @@ pub(super) struct Mirror {
     /// The sink's id, which tells its marked keys from those of other sinks.
     id: String,
     /// The SQL name of the table of marked keys.
-    marks: String,
+    progress_table: String,
     /// Deletes rows of the sink's table by the map's key and affinity.
     pub(super) delete: Statement,
     /// The partitions whose snapshot has begun, as of the open transaction.
@@ -46,8 +47,8 @@ pub(super) struct Mirror {
 }
 
 impl Mirror {
-    pub(super) fn new(id: String, marks: String, delete: Statement) -> Self {
-        Mirror { id, marks, delete, sweeping: BTreeSet::new(), has_stale_rows: false }
+    pub(super) fn new(id: String, progress_table: String, delete: Statement) -> Self {
+        Mirror { id, progress_table, delete, sweeping: BTreeSet::new(), has_stale_rows: false }
     }
 
     /// Begins the snapshot of a partition. If an earlier one was interrupted, its marked keys are forgotten,
@@ -56,7 +57,8 @@ impl Mirror {
         let partition = i32::from(partition.0);
         let is_restart = !self.sweeping.insert(partition);
         if is_restart {
-            let forget = format!("DELETE FROM {} WHERE sink = $1 AND partition = {partition}", self.marks);
+            let forget =
+                format!("DELETE FROM {} WHERE sink = $1 AND partition = {partition}", self.progress_table);
             session.rows(&forget, &[&self.id]).await?;
         }
         Ok(())
@@ -64,7 +66,11 @@ impl Mirror {
 
     /// Marks the written rows of the partitions whose snapshot has begun, given the cells of their keys and
     /// affinities.
-    pub(super) async fn mark(&self, session: &Session, written: &[(PartitionId, &[Cell<'_>])]) -> Result<()> {
+    pub(super) async fn record_progress(
+        &self,
+        session: &Session,
+        written: &[(PartitionId, &[Cell<'_>])],
+    ) -> Result<()> {
         let mut partitions = Vec::new();
         let mut keys = Vec::new();
         let mut affinities = Vec::new();
@@ -82,7 +88,7 @@ impl Mirror {
 
         let insert = format!(
             "INSERT INTO {} SELECT $1::text, * FROM unnest($2::int[], $3::text[], $4::text[])",
-            self.marks
+            self.progress_table
         );
         let parameters = [
             (&self.id as _, Type::TEXT),
@@ -125,7 +131,7 @@ impl Mirror {
             names(keys),
             tables.own_rows,
             list(keys, |number, key| format!("c{number}::{}", key.type_name)),
-            self.marks,
+            self.progress_table,
             self.id
         );
         session.run(&declare).await?;
@@ -157,7 +163,10 @@ impl Mirror {
     /// Forgets all marked keys, and the partitions whose snapshot has begun.
     pub(super) async fn clear(&mut self, session: &Session) -> Result<()> {
         self.sweeping.clear();
-        session.rows(&format!("DELETE FROM {} WHERE sink = $1", self.marks), &[&self.id]).await.map(drop)
+        session
+            .rows(&format!("DELETE FROM {} WHERE sink = $1", self.progress_table), &[&self.id])
+            .await
+            .map(drop)
     }
 
     /// Whether the snapshots of all partitions have begun.

@@ -80,7 +80,7 @@ pub(crate) async fn check_sink(
     let session = Server::new(&sink.options, connection)?.connect_pooled().await?;
     session.begin_pooled(&format!("{TRANSACTION}; SET LOCAL lock_timeout = '3s'")).await?;
     let tables = setup::prepare(&session, sink).await?;
-    if tables.marks.is_some() {
+    if tables.progress_table.is_some() {
         require_no_other_cluster(&session, sink, &tables).await?;
     }
     session.run("ROLLBACK").await?;
@@ -126,8 +126,10 @@ pub(crate) async fn open_target(
     status.warn(WarningKind::DivertedRows, tables.diverted.clone());
 
     let id = sink.external_name();
-    let mirror = |marks| Mirror::new(id.clone(), marks, Statement::delete(&tables.layout, &tables.own_rows));
-    let mirror = tables.marks.clone().map(mirror);
+    let mirror = |progress_table| {
+        Mirror::new(id.clone(), progress_table, Statement::delete(&tables.layout, &tables.own_rows))
+    };
+    let mirror = tables.progress_table.clone().map(mirror);
     let sink = sink.clone();
     let tells_rivals = tables.find_rivals.is_some();
     Ok(Box::new(TableTarget { session, sink, id, tables, mirror, tells_rivals, sequence: 0, is_open: false }))
@@ -402,7 +404,7 @@ impl TableTarget {
                     written.push((change.partition, &cells[..self.tables.layout.keys]));
                 }
             }
-            mirror.mark(&self.session, &written).await?;
+            mirror.record_progress(&self.session, &written).await?;
         }
 
         rejected.extend(blame(&upserts, refused));

@@ -58,7 +58,7 @@ pub(super) struct Tables {
     pub(super) rivals: Option<Rivals>,
     pub(super) checkpoints: String,
     /// The table of marked keys, which only a mirror has.
-    pub(super) marks: Option<String>,
+    pub(super) progress_table: Option<String>,
     pub(super) layout: Layout,
     pub(super) upsert: Statement,
     /// See [`Statement::find_rivals`].
@@ -114,7 +114,7 @@ pub(super) async fn prepare(session: &Session, sink: &SinkDefinition) -> Result<
         target: table.name,
         target_id: table.id,
         checkpoints: format!("{schema}embergrid_sinks"),
-        marks: (spec.removals == Removals::Delete).then(|| format!("{schema}embergrid_sink_marks")),
+        progress_table: (spec.removals == Removals::Delete).then(|| format!("{schema}embergrid_sink_marks")),
     };
 
     try_tables(session, &tables).await?;
@@ -189,8 +189,8 @@ async fn try_tables(session: &Session, tables: &Tables) -> Result<()> {
     create_if_missing(session, &tables.checkpoints, CHECKPOINTS).await?;
     session.run(&format!("EXPLAIN UPDATE {} SET sequence = sequence", tables.checkpoints)).await?;
     batch::explain(session, &tables.upsert).await?;
-    if let Some(marks) = &tables.marks {
-        create_if_missing(session, marks, mirror::MARKS).await?;
+    if let Some(progress_table) = &tables.progress_table {
+        create_if_missing(session, progress_table, mirror::PROGRESS_COLUMNS).await?;
         batch::explain(session, &Statement::delete(&tables.layout, &tables.own_rows)).await?;
     }
     Ok(())

@@ -38,12 +38,12 @@ const SETTINGS: &str = "SET row_security = off; SET statement_timeout = '10s'";
 
 /// Whether a retry looks the row up by its key. A source that reads `@id` records changes, so its letters
 /// keep all that it reads.
-pub(super) fn asks_origin(mapping: &Mapping) -> bool {
+pub(super) fn asks_upstream(mapping: &Mapping) -> bool {
     mapping.is_key_a_field() && mapping.reader_of(Part::Id).is_none()
 }
 
 /// Decodes letters by reading their rows from the table.
-struct Lookup<'a> {
+struct RowQuery<'a> {
     session: Session,
     reading: Reading<'a>,
     layout: Layout,
@@ -62,10 +62,10 @@ pub(crate) async fn retry_decoder<'a>(
     let reading = Reading::new(&session, source).await?.ok_or_else(|| faults::no_table(source))?;
     super::check::table(&session, &reading).await?;
     let select = scan::select(&session, &reading).await?;
-    Ok(Box::new(Lookup { session, layout: reading.table_layout(), reading, select }))
+    Ok(Box::new(RowQuery { session, layout: reading.table_layout(), reading, select }))
 }
 
-impl RetryDecoder for Lookup<'_> {
+impl RetryDecoder for RowQuery<'_> {
     fn decode(&mut self, _: Bytes, context: Context) -> BoxFuture<'_, Result<Writes>> {
         Box::pin(async move {
             let Context::Postgres { operation, columns, time, offset } = context else {
@@ -91,11 +91,11 @@ impl RetryDecoder for Lookup<'_> {
     }
 
     fn is_current(&self) -> bool {
-        asks_origin(&self.reading.mapping)
+        asks_upstream(&self.reading.mapping)
     }
 }
 
-impl Lookup<'_> {
+impl RowQuery<'_> {
     /// Fails if the letter lacks a column that its retry needs.
     fn check_kept(&self, kept: &Headers) -> Result<()> {
         for &column in &self.layout.kept {

@@ -74,7 +74,7 @@ impl Layout {
         // A retry that reads the row from the table again needs only its key. Any other needs all that is
         // read.
         let mut layout = Layout { columns, by_input, kept: Vec::new() };
-        layout.kept = if super::retry::asks_origin(mapping) {
+        layout.kept = if super::retry::asks_upstream(mapping) {
             mapping.key_inputs().filter_map(|input| layout.column(input)).collect()
         } else {
             (0..layout.columns.len()).filter(|column| layout.reads(*column)).collect()

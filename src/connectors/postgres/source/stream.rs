@@ -318,13 +318,13 @@ impl Stream<'_> {
         loop {
             let end = self.wal_end().await?;
             let Progress { reached, time } = *self.progress.lock();
-            let pending = self.follower.writer.first_pending();
-            let bytes = end.saturating_sub(pending.unwrap_or(reached).major);
+            let unwritten = self.follower.writer.first_unwritten();
+            let bytes = end.saturating_sub(unwritten.unwrap_or(reached).major);
 
             let now = self.follower.task.now().known().ok();
             let seconds = match time {
                 Some(time) if bytes > 0 => now.map(|now| now.0.saturating_sub(time.0).max(0) as f64 / 1e3),
-                _ if pending.is_none() => Some(0.0),
+                _ if unwritten.is_none() => Some(0.0),
                 // Records still wait for their commit, but their age is unknown.
                 _ => None,
             };

@@ -55,7 +55,7 @@ async fn flip_everywhere(seed: u64, fates: &mut Fates) {
     operations.push(Operation::Vote(Vote::new(500, 1)));
     let history = History::of(&operations).await;
     let mut rng = Rng::new(seed);
-    let [.., before, last] = &history.marks[..] else { panic!("too short a history") };
+    let [.., before, last] = &history.ack_points[..] else { panic!("too short a history") };
     let is_latest = |byte: usize| {
         let steps = &history.steps[before.steps..last.steps];
         steps.iter().filter_map(|step| step.written()).any(|written| written.contains(&byte))

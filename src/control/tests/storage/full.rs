@@ -1,7 +1,7 @@
 //! Simulates a disk that fills up at any write.
 
 use super::{
-    history::{History, Kept, Mark, Operation, Script, Storage},
+    history::{AckPoint, History, Kept, Operation, Script, Storage},
     rng::Rng,
     runtime,
     sim_disk::{SECTOR, SimDisk},
@@ -38,9 +38,11 @@ async fn fill_up_everywhere(seed: u64, seen: &mut Seen) {
     let operations = Script::of(seed, OPERATIONS).await;
     let history = History::of(&operations).await;
     let mut rng = Rng::new(seed);
-    for (number, (operation, marks)) in operations.iter().zip(history.marks.windows(2)).enumerate() {
-        let [before, after] = marks else { unreachable!() };
-        let life = Life { before, operation, possible: [before, after].map(|mark| mark.at_worst(before)) };
+    for (number, (operation, ack_points)) in operations.iter().zip(history.ack_points.windows(2)).enumerate()
+    {
+        let [before, after] = ack_points else { unreachable!() };
+        let life =
+            Life { before, operation, possible: [before, after].map(|ack_point| ack_point.at_worst(before)) };
         let [opened, performed, ended] = life.steps().await;
         let whole = number % WHOLE_LIVES == 0;
         for capacity in if whole { 0..ended } else { opened..performed } {
@@ -54,7 +56,7 @@ async fn fill_up_everywhere(seed: u64, seen: &mut Seen) {
 
 /// A node starts, performs one operation, and shuts down.
 struct Life<'a> {
-    before: &'a Mark,
+    before: &'a AckPoint,
     operation: &'a Operation,
     /// The stored state without the operation, and with it.
     possible: [Kept; 2],

@@ -362,14 +362,14 @@ impl Storage {
 pub(super) struct History {
     pub(super) steps: Vec<Step>,
     /// One mark after opening, and one after each operation.
-    pub(super) marks: Vec<Mark>,
+    pub(super) ack_points: Vec<AckPoint>,
     /// The disk image if the process is killed after the last operation, and after a clean shutdown.
     pub(super) killed: Vec<u8>,
     pub(super) closed: Vec<u8>,
 }
 
 /// The point at which an operation was acknowledged.
-pub(super) struct Mark {
+pub(super) struct AckPoint {
     /// The number of disk steps so far.
     pub(super) steps: usize,
     /// The expected state from this point on.
@@ -378,9 +378,9 @@ pub(super) struct Mark {
     pub(super) bytes: Vec<u8>,
 }
 
-impl Mark {
+impl AckPoint {
     /// The expected state if the process is killed here, and was also killed at the mark `before`.
-    pub(super) fn at_worst(&self, before: &Mark) -> Kept {
+    pub(super) fn at_worst(&self, before: &AckPoint) -> Kept {
         Kept { surely_committed: before.kept.surely_committed, ..self.kept.clone() }
     }
 }
@@ -390,10 +390,10 @@ impl History {
     pub(super) async fn of(operations: &[Operation]) -> Self {
         let sim_disk = SimDisk::default();
         let mut storage = Storage::open(&sim_disk).await.unwrap();
-        let mark = |kept: Kept| Mark { steps: sim_disk.step_count(), kept, bytes: sim_disk.bytes() };
-        let mut marks = vec![mark(Kept::default())];
+        let ack_point = |kept: Kept| AckPoint { steps: sim_disk.step_count(), kept, bytes: sim_disk.bytes() };
+        let mut ack_points = vec![ack_point(Kept::default())];
         for operation in operations {
-            let before = &marks[marks.len() - 1].kept;
+            let before = &ack_points[ack_points.len() - 1].kept;
             let kept = operation.after(before);
             if matches!(operation, Operation::Restart) {
                 drop(storage);
@@ -401,18 +401,19 @@ impl History {
                 storage.catch_up(&kept).await;
             }
             storage.perform(operation).await.unwrap();
-            marks.push(mark(kept));
+            ack_points.push(ack_point(kept));
         }
         let killed = sim_disk.bytes();
         drop(storage);
-        History { steps: sim_disk.steps(), marks, killed, closed: sim_disk.bytes() }
+        History { steps: sim_disk.steps(), ack_points, killed, closed: sim_disk.bytes() }
     }
 
     /// The valid states after a crash at `steps`: that of the last acknowledged operation, or of the next
     /// one.
     pub(super) fn possible(&self, steps: usize) -> Vec<&Kept> {
-        let acknowledged = self.marks.partition_point(|mark| mark.steps <= steps);
-        let marks = &self.marks[acknowledged.saturating_sub(1)..self.marks.len().min(acknowledged + 1)];
-        marks.iter().map(|mark| &mark.kept).collect()
+        let acknowledged = self.ack_points.partition_point(|ack_point| ack_point.steps <= steps);
+        let ack_points =
+            &self.ack_points[acknowledged.saturating_sub(1)..self.ack_points.len().min(acknowledged + 1)];
+        ack_points.iter().map(|ack_point| &ack_point.kept).collect()
     }
 }

@@ -66,10 +66,10 @@ impl Orders {
         self.steps_of(Feed::advance)
     }
 
-    fn steps_of(&mut self, act: impl FnOnce(&mut Feed, &Source<'_>, &mut Vec<Effect>)) -> u64 {
+    fn steps_of(&mut self, act: impl FnOnce(&mut Feed, &FeedInput<'_>, &mut Vec<Effect>)) -> u64 {
         let core = &self.stream.bench.core;
         let steps = StepBudget::new(u64::MAX);
-        let source = Source { log: core.log(), reader: &core.reader(), view: core.view(), steps: &steps };
+        let source = FeedInput { log: core.log(), reader: &core.reader(), view: core.view(), steps: &steps };
         act(&mut self.stream.feed, &source, &mut self.effects);
         steps.spent()
     }
@@ -207,7 +207,7 @@ proptest! {
         orders.subscribe(2, condition, Start::Now);
         orders.advance();
 
-        for (key, shop, state, has_turn) in writes {
+        for (key, shop, state, may_proceed) in writes {
             match state {
                 Some(state) => orders.write(key, shop, state),
                 None => {
@@ -215,7 +215,7 @@ proptest! {
                     orders.stream.bench.request(op(0, orders.map.id, &key.to_string(), remove));
                 }
             }
-            if has_turn {
+            if may_proceed {
                 orders.advance();
             }
         }

@@ -94,13 +94,13 @@ impl Stream {
         self.feed_does(|feed, source, effects| feed.advance(source, effects))
     }
 
-    fn feed_does(&mut self, act: impl FnOnce(&mut Feed, &Source<'_>, &mut Vec<Effect>)) -> Vec<String> {
+    fn feed_does(&mut self, act: impl FnOnce(&mut Feed, &FeedInput<'_>, &mut Vec<Effect>)) -> Vec<String> {
         let mut effects = Vec::new();
         let reader = self.bench.core.reader();
         let log = self.bench.core.log();
         let view = self.bench.core.view();
         let steps = StepBudget::new(self.steps);
-        act(&mut self.feed, &Source { log, reader: &reader, view, steps: &steps }, &mut effects);
+        act(&mut self.feed, &FeedInput { log, reader: &reader, view, steps: &steps }, &mut effects);
 
         let mut lines = Vec::new();
         for effect in &effects {
@@ -388,7 +388,7 @@ fn below_the_catalog_of_its_log_nothing_is_read() {
     let reader = stream.bench.core.reader();
     let log = stream.bench.core.log();
     let steps = StepBudget::new(u64::MAX);
-    let source = Source { log, reader: &reader, view: &early, steps: &steps };
+    let source = FeedInput { log, reader: &reader, view: &early, steps: &steps };
     let mut effects = Vec::new();
     stream.feed.advance(&source, &mut effects);
     let filter = RowFilter::compile(stream.bench.catalog.map("plain").unwrap(), None).unwrap();
@@ -436,7 +436,7 @@ fn what_was_committed_while_the_view_was_behind_is_told_once_it_has_caught_up() 
     stream.bench.request(put(0, "a", "one"));
     let behind = Arc::new(View::default());
     let told = stream.feed_does(|feed, source, effects| {
-        feed.advance(&Source { view: &behind, ..*source }, effects);
+        feed.advance(&FeedInput { view: &behind, ..*source }, effects);
     });
     assert_eq!(told, NOTHING);
     assert!(stream.has_work(), "although nothing more is committed");
@@ -444,40 +444,40 @@ fn what_was_committed_while_the_view_was_behind_is_told_once_it_has_caught_up() 
 }
 
 /// A snapshot of sixty rows with changes in between, and the number of turns that it takes to tell of them.
-fn told_in_turns(steps: u64) -> (Vec<String>, usize) {
+fn told_in_slices(steps: u64) -> (Vec<String>, usize) {
     let mut stream = Stream::new();
     for number in 0..100 {
         stream.card(&format!("{number:02}"), f64::from(number));
     }
     stream.steps = steps;
     let mut told = stream.subscribe("cards", Some("amount >= 40"), Start::Snapshot, 1_000);
-    let mut turns = 1;
+    let mut slices = 1;
     for number in 30..50 {
         told.extend(stream.card(&format!("{number:02}"), f64::from(90 - number)));
-        turns += 1;
+        slices += 1;
     }
     while stream.has_work() {
         told.extend(stream.advance());
-        turns += 1;
+        slices += 1;
     }
     stream.steps = u64::MAX;
     assert_eq!(stream.card("99", 1.0).len(), 1, "it follows");
-    (told, turns)
+    (told, slices)
 }
 
 #[test]
-fn short_turns_tell_the_same_in_more_of_them() {
-    let (whole, least) = told_in_turns(u64::MAX);
-    for (steps, turns) in [(1, 100), (200, 30)] {
-        let (told, taken) = told_in_turns(steps);
-        assert!(taken > least.max(turns), "{taken} turns");
+fn short_slices_tell_the_same_in_more_of_them() {
+    let (whole, least) = told_in_slices(u64::MAX);
+    for (steps, slices) in [(1, 100), (200, 30)] {
+        let (told, taken) = told_in_slices(steps);
+        assert!(taken > least.max(slices), "{taken} turns");
         assert_eq!(told.iter().filter(|line| line.starts_with("snapshot end")).count(), 1);
         assert_eq!(state(&told), state(&whole));
     }
 }
 
 #[test]
-fn who_has_much_to_hear_lets_others_have_their_turn() {
+fn who_has_much_to_hear_lets_others_have_their_slice() {
     let mut stream = Stream::new();
     stream.subscribe("plain", None, Start::Now, 1_000);
     let filter = RowFilter::compile(stream.bench.catalog.map("cards").unwrap(), None).unwrap();
@@ -545,7 +545,7 @@ fn scored_at_once(keys: &[&str], condition: &str) -> Stream {
 }
 
 #[test]
-fn a_turn_may_end_within_an_entry_which_is_told_whole() {
+fn a_slice_may_end_within_an_entry_which_is_told_whole() {
     let mut stream = scored_at_once(&["a", "b", "c"], "risk > 0.5 AND __key <> 'b'");
     // Enough for one row.
     stream.steps = 1;

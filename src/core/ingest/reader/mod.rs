@@ -158,8 +158,8 @@ impl<P> Lane<P> {
         let mut records = Vec::with_capacity(count);
         for queued in self.queue.range_mut(..count) {
             // The ranks that a record has in its round are valid for one attempt only, so they are moved out.
-            let turns = std::mem::take(&mut queued.record.turns);
-            records.push(SourceRecord { turns, ..queued.record.clone() });
+            let ranks = std::mem::take(&mut queued.record.ranks);
+            records.push(SourceRecord { ranks, ..queued.record.clone() });
         }
         self.released = 0;
         records
@@ -624,7 +624,7 @@ impl<P: Payload> SourceReader<P> {
     }
 
     /// The offset of a split's first record that is neither committed nor a committed dead letter.
-    pub fn first_pending(&self, split: SplitId) -> Option<Offset> {
+    pub fn first_unwritten(&self, split: SplitId) -> Option<Offset> {
         let first_in_lanes = self.lanes.iter().filter_map(|lane| {
             let first = lane.queue.iter().find(|queued| queued.record.split == split)?;
             Some(first.record.offset)

@@ -17,7 +17,7 @@
 
 use std::{cmp::Reverse, collections::BinaryHeap, num::NonZeroI64};
 
-use embergrid_base::{load::assign_turns, row::RowRef};
+use embergrid_base::{load::assign_ranks, row::RowRef};
 use embergrid_types::WindowKey;
 
 use super::{BATCH_BYTES, BATCH_RECORDS, Lane, LaneState, Payload, SourceReader};
@@ -135,13 +135,13 @@ impl Rounds {
         let windows: Vec<_> =
             round.iter().map(|&(lane, index)| &lanes[lane].queue[index].event.windows).collect();
         self.id = self.id.wrapping_add(1);
-        let turns = assign_turns(self.id, &windows);
+        let ranks = assign_ranks(self.id, &windows);
 
         // If a window state runs out of ranks, the list ends early. The remaining records are left for the
         // next round.
-        for ((lane, index), turns) in round.into_iter().zip(turns) {
+        for ((lane, index), ranks) in round.into_iter().zip(ranks) {
             let record = &mut lanes[lane].queue[index].record;
-            record.turns = turns;
+            record.ranks = ranks;
             // The record may have waited for many rounds, and reads its windows only now. So it gets a new
             // admission time.
             record.batch_time_us = NonZeroI64::new(self.time_us);

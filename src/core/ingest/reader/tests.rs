@@ -65,7 +65,7 @@ fn a_partition_has_one_batch_in_flight_and_gets_it_again_after_a_failure() {
     let due_us = reader.next_deadline_us().unwrap();
     assert_eq!(sent(&mut reader, due_us), ["0 (0, 2] [1, 2]"]);
     take(&mut reader, 0, 2);
-    assert_eq!((reader.bytes(), reader.first_pending(SPLIT), reader.lanes[0].failures), (0, None, 0));
+    assert_eq!((reader.bytes(), reader.first_unwritten(SPLIT), reader.lanes[0].failures), (0, None, 0));
 }
 
 #[test]
@@ -131,8 +131,8 @@ fn push_burst(reader: &mut SourceReader, split: SplitId, events: &[(u16, u64)]) 
 
 /// The records that are due, each as `offset:rank`, with a bar between batches.
 fn ranks(reader: &mut SourceReader, now_us: u64) -> String {
-    let shown = |record: &SourceRecord| match record.turns.first() {
-        Some(turn) => format!("{}:{}", record.offset, turn.rank),
+    let shown = |record: &SourceRecord| match record.ranks.first() {
+        Some(batch_rank) => format!("{}:{}", record.offset, batch_rank.rank),
         None => record.offset.to_string(),
     };
     let batches = std::iter::from_fn(|| reader.next_batch(now_us));

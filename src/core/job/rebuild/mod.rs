@@ -31,7 +31,7 @@ use super::{
     pass::Target,
     replay::streams::{ALL_HASHES, Order, Stream, StreamId, Streams},
 };
-use crate::partition::{Barrier, JobWork, Mark, Rebuild, WorkReply};
+use crate::partition::{Barrier, BarrierPosition, JobWork, Rebuild, WorkReply};
 
 /// Runs either stage of a rebuild job in the `open` partitions, those that have not finished it.
 pub(super) async fn rebuild(pass: &Pass, open: &[PartitionId]) -> Result<()> {
@@ -142,12 +142,12 @@ pub(super) async fn collect_range(
         let journal = Arc::new(rebuild.clone());
         let reply = target.submit(JobWork::OpenJournal(journal.clone())).await?;
         // A backfill without added series gets another reply.
-        let WorkReply::Reached(mark) = reply else { return Ok(None) };
+        let WorkReply::Reached(reached) = reply else { return Ok(None) };
         if !rebuild.is_backfill {
             keep_live_states(target, rebuild, streams).await?;
         }
         journals.push(journal);
-        opened.push(mark);
+        opened.push(reached);
     }
 
     // The map's own entity is rebuilt one partition at a time, so it has a single target.
@@ -212,6 +212,6 @@ fn failure_for_refusals(pass: &Pass, part: &JobPart) -> Option<JobPart> {
 }
 
 /// Waits for a barrier in any partition, also one whose primary is on another node.
-async fn barrier(pass: &Pass, source: PartitionId, barrier: Barrier) -> Result<Mark> {
-    pass.retry(|| pass.host.barrier(source, pass.job.map, barrier)).await?.into_mark()
+async fn barrier(pass: &Pass, source: PartitionId, barrier: Barrier) -> Result<BarrierPosition> {
+    pass.retry(|| pass.host.barrier(source, pass.job.map, barrier)).await?.into_position()
 }

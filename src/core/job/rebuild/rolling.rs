@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, HashMap};
 use embergrid_base::row::RowRef;
 use embergrid_catalog::{JobPart, RebuildScope};
 use embergrid_definitions::{
-    expr::{Source, StepBudget},
+    expr::{RowInput, StepBudget},
     rolling::WindowState,
 };
 use embergrid_types::{Key, Result};
@@ -26,7 +26,7 @@ use crate::{
             streams::{StreamId, Streams},
         },
     },
-    partition::{Mark, created, entity_of},
+    partition::{BarrierPosition, created, entity_of},
     store::Record,
 };
 
@@ -34,7 +34,7 @@ use crate::{
 /// counts of those rows.
 pub(super) async fn collect(
     target: &Target<'_>,
-    opened: Mark,
+    opened: BarrierPosition,
     scope: &RebuildScope,
     streams: &mut Streams,
 ) -> Result<JobPart> {
@@ -63,7 +63,7 @@ pub(super) async fn collect(
         let time = event_time(plan, row, now)?;
         let is_outlier = outliers.get(entity.packed()).is_some_and(|since| *since <= time.0);
         let failed = &mut |column: usize| *failures.entry(column).or_insert(0) += 1;
-        let packed = plan.event(&Source::row(row, key.payload(), steps), time, is_outlier, failed)?;
+        let packed = plan.event(&RowInput::row(row, key.payload(), steps), time, is_outlier, failed)?;
         let arrival = rolling_arrival(plan, record)?;
         streams.add_event(&StreamEvent::of_rolling(map, key, arrival, packed)?);
         Ok(())

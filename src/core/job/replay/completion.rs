@@ -18,7 +18,7 @@ use embergrid_base::{
 };
 use embergrid_definitions::{
     enrich::{Lookup, Progress, Section, SectionKind, Windows},
-    expr::{Source, StepBudget},
+    expr::{RowInput, StepBudget},
 };
 use embergrid_types::{Error, Key, KeyRef, Result, SchemaId, Timestamp};
 
@@ -286,7 +286,8 @@ fn is_same_event(view: &MapView, before: &Record, latest: &Record) -> Result<boo
 /// The keys under which a row reads the sections that a replay computes: the windows and the static lookups.
 fn section_keys(view: &MapView, record: &Record) -> Result<Vec<Option<Key>>> {
     let steps = StepBudget::for_row();
-    let source = Source::row(read_row(view, record.value())?, KeyRef::from_packed(record.key())?, &steps);
+    let row_input =
+        RowInput::row(read_row(view, record.value())?, KeyRef::from_packed(record.key())?, &steps);
 
     let mut keys = Vec::new();
     for section in view.enricher.iter().flat_map(|enricher| enricher.active()) {
@@ -295,7 +296,7 @@ fn section_keys(view: &MapView, record: &Record) -> Result<Vec<Option<Key>>> {
         {
             continue;
         }
-        keys.push(section.key(&source)?);
+        keys.push(section.key(&row_input)?);
     }
     Ok(keys)
 }

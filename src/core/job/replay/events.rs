@@ -17,7 +17,7 @@ use embergrid_base::row::RowRef;
 use embergrid_catalog::{JobPart, JobTally, RebuildScope};
 use embergrid_definitions::{
     enrich::{Section, SectionEvent},
-    expr::{Source, StepBudget, TURN_STEPS},
+    expr::{RowInput, SLICE_STEPS, StepBudget},
     rolling::{Event, Plan},
 };
 use embergrid_types::{Error, Key, MapId, PartitionId, Result, SchemaId, Timestamp};
@@ -36,7 +36,7 @@ const PAGE_ROWS: usize = 16_384;
 /// The bytes of events at which a page is full.
 const PAGE_BYTES: usize = 1 << 20;
 /// The steps of expressions at which a page is full: about 16 ms.
-const PAGE_STEPS: u64 = 16 * TURN_STEPS;
+const PAGE_STEPS: u64 = 16 * SLICE_STEPS;
 
 /// Returns the event time of a stored row.
 ///
@@ -81,9 +81,9 @@ pub(in crate::job) fn section_events(
     let Some(enricher) = &view.enricher else { return Ok(Vec::new()) };
     let Some(plan) = &view.rolling else { return Ok(Vec::new()) };
 
-    let source = Source::row(row, key.payload(), steps);
+    let row_input = RowInput::row(row, key.payload(), steps);
     let time = event_time(plan, row, now)?;
-    let mut events = enricher.events(&source, added.clone(), time, failed)?;
+    let mut events = enricher.events(&row_input, added.clone(), time, failed)?;
     events.extend(enricher.label_events((key, row), added, steps, failed)?);
     Ok(events)
 }
@@ -172,12 +172,12 @@ pub struct EventPage {
 /// Adds the `wanted` events of a partition to `streams`, and returns the counts of its rows.
 pub(in crate::job) async fn pull(
     pass: &Pass,
-    source: PartitionId,
+    row_input: PartitionId,
     wanted: &Wanted,
     now: Timestamp,
     streams: &mut Streams,
 ) -> Result<JobPart> {
-    let mut part = JobPart::new(source);
+    let mut part = JobPart::new(row_input);
     let mut after = None;
     loop {
         yield_now().await;
@@ -186,7 +186,7 @@ pub(in crate::job) async fn pull(
         // the present range.
         let query =
             EventQuery { map: pass.job.map, wanted: wanted.clone(), hashes: streams.hashes(), now, after };
-        let page = pass.retry(|| pass.host.pull_events(source, query.clone())).await?;
+        let page = pass.retry(|| pass.host.pull_events(row_input, query.clone())).await?;
 
         for event in &page.events {
             // A rebuild needs every window state that has an event. A replay needs only those that its rows

@@ -73,11 +73,11 @@ pub(super) async fn read_partitions<'a>(
 ) -> Result<(Vec<Target<'a>>, Vec<PartitionId>)> {
     let mut targets = Vec::new();
     let mut bytes = 0;
-    for (target, mark) in pass.await_writes(open).await? {
+    for (target, reached) in pass.await_writes(open).await? {
         yield_now().await;
         let rows = target.rows()?;
         let now = pass.time().await?;
-        bytes += replay.add_partition(target.partition, rows, mark.version, now);
+        bytes += replay.add_partition(target.partition, rows, reached.version, now);
         targets.push(target);
         if bytes >= pass.budget {
             break;

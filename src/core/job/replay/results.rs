@@ -11,7 +11,7 @@ use embergrid_base::row::{Scalar, with_known};
 use embergrid_catalog::JobPart;
 use embergrid_definitions::{
     enrich::Section,
-    expr::{Source, StepBudget},
+    expr::{RowInput, StepBudget},
 };
 use embergrid_types::{Error, KeyRef, Result, SchemaId, Timestamp};
 
@@ -131,7 +131,7 @@ impl<'a> Batch<'a> {
 fn lookups<'a>(view: &'a MapView, mode: ReplayMode, row: &Record) -> Result<Vec<(&'a Section, WantedRow)>> {
     let Some(gaps) = Gaps::of(view, mode, row)? else { return Ok(Vec::new()) };
     let steps = StepBudget::for_row();
-    let source = Source::row(gaps.row, KeyRef::from_packed(row.key())?, &steps);
+    let row_input = RowInput::row(gaps.row, KeyRef::from_packed(row.key())?, &steps);
 
     let mut wanted = Vec::new();
     for (section, lookup) in gaps.lookups() {
@@ -139,7 +139,7 @@ fn lookups<'a>(view: &'a MapView, mode: ReplayMode, row: &Record) -> Result<Vec<
         if gaps.row.value(lookup.found) == Scalar::Bool(false) {
             continue;
         }
-        let Some(key) = section.key(&source)? else { continue };
+        let Some(key) = section.key(&row_input)? else { continue };
         let columns = lookup.columns.iter().map(|(column, _)| *column).collect();
 
         // The section from `gaps` is borrowed only as long as the row, so it is taken from the view again.

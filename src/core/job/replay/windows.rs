@@ -21,7 +21,7 @@ use embergrid_base::{
 };
 use embergrid_definitions::{
     enrich::Section,
-    expr::{Source, StepBudget},
+    expr::{RowInput, StepBudget},
     rolling::{Horizons, Plan, WindowState},
 };
 use embergrid_types::{Error, Key, KeyRef, MapId, PartitionId, Result, RowVersion, SchemaId, Timestamp};
@@ -264,11 +264,11 @@ impl WindowReplay {
 
         let key = Key::from_packed(record.key())?;
         let time = event_time(plan, gaps.row, self.now)?;
-        let source = Source::row(gaps.row, key.payload(), steps);
+        let row_input = RowInput::row(gaps.row, key.payload(), steps);
         let index = u32::try_from(index).map_err(|_| Error::internal("too many rows in one replay"))?;
 
         for (section, windows, _) in gaps.windows() {
-            if let Some(entity) = section.key(&source)? {
+            if let Some(entity) = section.key(&row_input)? {
                 let position = Position { time, arrival: plan.admitted_us(gaps.row) };
                 self.streams.add_read(&StreamId(windows.id, entity), position, record.key(), index);
             }
@@ -309,7 +309,7 @@ impl WindowReplay {
 
         let time = event_time(plan, row, self.now)?;
         let is_outlier = false;
-        let packed = plan.event(&Source::row(row, key.payload(), steps), time, is_outlier, &mut drop)?;
+        let packed = plan.event(&RowInput::row(row, key.payload(), steps), time, is_outlier, &mut drop)?;
         let arrival = rolling_arrival(plan, record)?;
         self.streams.add_event(&StreamEvent::of_rolling(self.view.map.id, key, arrival, packed)?);
         Ok(())
@@ -380,13 +380,13 @@ impl ReplayedRow {
 
         // The feature `unseen` compares the row's own value with those in the window state.
         let steps = StepBudget::for_row();
-        let mut source = None;
+        let mut row_input = None;
         if plan.needs_row() {
             let row = RowRef::trusted(&plan.schema, self.record.value())?;
-            source = Some(Source::row(row, KeyRef::from_packed(self.record.key())?, &steps));
+            row_input = Some(RowInput::row(row, KeyRef::from_packed(self.record.key())?, &steps));
         }
 
-        let mut features = plan.features(window_state, ready_series, time, source.as_ref());
+        let mut features = plan.features(window_state, ready_series, time, row_input.as_ref());
         if let Some(horizon) = horizon {
             features.remove(plan.incomplete_columns(0..plan.layout.series(), time, horizon));
         }

@@ -37,11 +37,11 @@ pub(crate) struct AdmittedEvent {
 
 /// The entities with uncommitted changes.
 #[derive(Default)]
-pub(crate) struct PendingEntities {
-    entities: hashbrown::HashTable<PendingEntity>,
+pub(crate) struct UncommittedEntities {
+    entities: hashbrown::HashTable<UncommittedEntity>,
 }
 
-struct PendingEntity {
+struct UncommittedEntity {
     map: MapId,
     /// The change that was admitted last, with the window state that it applies to.
     last: Fold,
@@ -51,7 +51,7 @@ struct PendingEntity {
     queue: VecDeque<OpId>,
 }
 
-impl PendingEntity {
+impl UncommittedEntity {
     fn is(&self, map: MapId, entity: &[u8]) -> bool {
         self.map == map && self.last.change.record().key() == entity
     }
@@ -68,46 +68,46 @@ pub(crate) fn committed(store: &Writer, map: MapId, entity: &[u8]) -> Option<Rec
     store.find(map.window_states(), store.hash(entity), entity)
 }
 
-impl PendingEntities {
+impl UncommittedEntities {
     #[inline]
-    fn find(&mut self, map: MapId, entity: &[u8]) -> Option<&mut PendingEntity> {
-        self.entities.find_mut(xxh3_64(entity), |pending| pending.is(map, entity))
+    fn find(&mut self, map: MapId, entity: &[u8]) -> Option<&mut UncommittedEntity> {
+        self.entities.find_mut(xxh3_64(entity), |changed| changed.is(map, entity))
     }
 
     /// The window state of an entity after all admitted changes, committed or not.
     pub(crate) fn latest(&mut self, store: &Writer, map: MapId, entity: &[u8]) -> Option<Record> {
         match self.find(map, entity) {
-            Some(pending) if !Mutant::CountsCommittedEvents.is_on() => Some(pending.latest()),
+            Some(changed) if !Mutant::CountsCommittedEvents.is_on() => Some(changed.latest()),
             _ => committed(store, map, entity),
         }
     }
 
     /// Admits a change of the [latest](Self::latest) window state.
     pub(crate) fn admit(&mut self, map: MapId, last: Fold) {
-        if let Some(pending) = self.find(map, last.change.record().key()) {
-            pending.last = last;
-            pending.uncommitted += 1;
+        if let Some(changed) = self.find(map, last.change.record().key()) {
+            changed.last = last;
+            changed.uncommitted += 1;
             return;
         }
 
-        let hash = |pending: &PendingEntity| xxh3_64(pending.last.change.record().key());
-        let pending = PendingEntity { map, last, uncommitted: 1, queue: VecDeque::new() };
-        self.entities.insert_unique(hash(&pending), pending, hash);
+        let hash = |changed: &UncommittedEntity| xxh3_64(changed.last.change.record().key());
+        let changed = UncommittedEntity { map, last, uncommitted: 1, queue: VecDeque::new() };
+        self.entities.insert_unique(hash(&changed), changed, hash);
     }
 
     /// The queued writes of an entity, which wait for their context, their scores or a predecessor. `None` if
     /// all of the entity's changes are committed.
     pub(crate) fn queue(&self, map: MapId, entity: &[u8]) -> Option<&VecDeque<OpId>> {
-        let pending = self.entities.find(xxh3_64(entity), |pending| pending.is(map, entity))?;
-        Some(&pending.queue)
+        let changed = self.entities.find(xxh3_64(entity), |changed| changed.is(map, entity))?;
+        Some(&changed.queue)
     }
 
     /// Puts the write of an event into its entity's queue, unless it is there already.
     pub(crate) fn enqueue(&mut self, map: MapId, event: &mut AdmittedEvent, id: OpId) {
         if !event.is_queued
-            && let Some(pending) = self.find(map, event.entity.packed())
+            && let Some(changed) = self.find(map, event.entity.packed())
         {
-            pending.queue.push_back(id);
+            changed.queue.push_back(id);
             event.is_queued = true;
         }
     }
@@ -127,7 +127,7 @@ impl PendingEntities {
 
     /// The writes in all queues.
     pub(crate) fn queued(&self) -> impl Iterator<Item = OpId> {
-        self.entities.iter().flat_map(|pending| pending.queue.iter().copied())
+        self.entities.iter().flat_map(|changed| changed.queue.iter().copied())
     }
 
     /// Records the commit of a change. If it was the entity's last uncommitted one, this forgets the entity
@@ -135,18 +135,18 @@ impl PendingEntities {
     ///
     /// Changes that an earlier primary has admitted are not known here, and are ignored.
     pub(crate) fn commit(&mut self, map: MapId, entity: &[u8]) -> Option<Fold> {
-        let mut slot = self.entities.find_entry(xxh3_64(entity), |pending| pending.is(map, entity)).ok()?;
+        let mut slot = self.entities.find_entry(xxh3_64(entity), |changed| changed.is(map, entity)).ok()?;
         slot.get_mut().uncommitted -= 1;
         if slot.get().uncommitted != 0 {
             return None;
         }
 
-        let (pending, _) = slot.remove();
-        Some(pending.last)
+        let (changed, _) = slot.remove();
+        Some(changed.last)
     }
 
     /// Forgets the entities of dropped maps.
     pub(crate) fn keep_maps(&mut self, is_kept: impl Fn(MapId) -> bool) {
-        self.entities.retain(|pending| is_kept(pending.map));
+        self.entities.retain(|changed| is_kept(changed.map));
     }
 }

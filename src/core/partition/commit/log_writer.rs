@@ -22,13 +22,13 @@ use smallvec::{SmallVec, smallvec};
 use super::{
     admission::{Admission, Cost},
     charges::Charges,
-    entities::PendingEntities,
+    entities::UncommittedEntities,
     key_hash::MapKeyHash,
-    pending::{OnCommit, PendingCommits},
+    uncommitted::{OnCommit, UncommittedEntries},
 };
 use crate::{
     partition::{
-        messages::{effect::Effect, reply::PendingReply},
+        messages::{effect::Effect, reply::HeldReply},
         queues::maintenance::Maintenance,
         replica::{
             entry::{Answered, Change, Changes, Entry},
@@ -74,11 +74,11 @@ pub(crate) struct LogHead {
     /// The catalog version in effect.
     pub(crate) catalog: CatalogVersion,
     /// The replies that wait for uncommitted entries, and an index of their rows.
-    pub(crate) pending: PendingCommits,
+    pub(crate) uncommitted: UncommittedEntries,
     /// The definitions of window states in effect.
     pub(crate) definitions: Definitions,
     /// The window states with uncommitted changes.
-    pub(crate) entities: PendingEntities,
+    pub(crate) entities: UncommittedEntities,
     /// The bytes of the maps with a `max_memory`, uncommitted rows included.
     pub(crate) charges: Charges,
 }
@@ -112,7 +112,7 @@ pub(crate) struct NewEntry {
     pub(crate) answered: Option<Answered>,
     pub(crate) changes: Changes,
     /// The replies to send when the entry commits.
-    pub(crate) replies: SmallVec<[PendingReply; 1]>,
+    pub(crate) replies: SmallVec<[HeldReply; 1]>,
     /// The share of the admission limits that its operation takes until the commit.
     pub(crate) cost: Option<Cost>,
     /// The longest time for which the replies wait, after the commit, until the entry's events are delivered
@@ -167,7 +167,7 @@ impl LogWriter<'_> {
         if !self.state.tail.is_empty()
             && !Mutant::ResolvesOverCommitted.is_on()
             && let Some(appended) =
-                self.head.pending.find(&self.state.tail, MapKeyHash::of(map, hash), map, key)
+                self.head.uncommitted.find(&self.state.tail, MapKeyHash::of(map, hash), map, key)
         {
             return appended.cloned();
         }
@@ -260,18 +260,13 @@ impl LogWriter<'_> {
     ///
     /// If that entry is committed already, the reply waits for the delivery for at most `wait_us`. Otherwise
     /// it waits as long as the entry's own replies.
-    pub(crate) fn reply_after_delivery(
-        &mut self,
-        reply: PendingReply,
-        wait_us: u64,
-        effects: &mut Vec<Effect>,
-    ) {
+    pub(crate) fn reply_after_delivery(&mut self, reply: HeldReply, wait_us: u64, effects: &mut Vec<Effect>) {
         let last = self.head.seq;
         let committed = self.state.committed().seq;
         let uncommitted = usize::try_from(last.0 - committed.0).ok();
         match uncommitted.and_then(|count| count.checked_sub(1)) {
             Some(last_index) => {
-                self.head.pending.add_retry(last_index, reply);
+                self.head.uncommitted.add_retry(last_index, reply);
             }
             None => {
                 let until_us = self.env.now.mono_us + wait_us;
@@ -323,7 +318,7 @@ impl LogWriter<'_> {
 
         let store = &self.state.store;
         let on_commit = OnCommit { replies, others: Vec::new(), cost, delivery_wait_us };
-        self.head.pending.push(&entry, on_commit, |key| store.hash(key));
+        self.head.uncommitted.push(&entry, on_commit, |key| store.hash(key));
         self.state.tail.push(entry);
     }
 
@@ -349,7 +344,7 @@ impl LogWriter<'_> {
         let Some(commit_point) = self.commit_point() else { return };
         while let Some(mut entry) = self.state.tail.pop(commit_point) {
             let store = &self.state.store;
-            let on_commit = self.head.pending.pop(&entry, |key| store.hash(key));
+            let on_commit = self.head.uncommitted.pop(&entry, |key| store.hash(key));
             self.commit(&mut entry, on_commit, effects);
         }
     }
@@ -395,7 +390,7 @@ impl LogWriter<'_> {
                 // announced them in advance. From now on the store counts them (rule 92).
                 let is_section = *map != map.owner();
                 if is_section {
-                    self.maintenance.in_flight.pending.commit(*map, entity, seq, &self.head.definitions);
+                    self.maintenance.in_flight.announced.commit(*map, entity, seq, &self.head.definitions);
                 }
             }
         }
@@ -455,7 +450,7 @@ impl LogWriter<'_> {
             }
 
             let store = &self.state.store;
-            self.head.pending.push(&entry, OnCommit::default(), |key| store.hash(key));
+            self.head.uncommitted.push(&entry, OnCommit::default(), |key| store.hash(key));
         }
     }
 

@@ -3,7 +3,7 @@
 //! Every change at a primary goes through the `log_writer`. An entry is appended at once, but commits only
 //! when the other replicas have acknowledged it. The other files keep track of the entries in between:
 //!
-//! - `pending` has their rows, indexed by a `key_hash`, and the replies that wait for them.
+//! - `uncommitted` has their rows, indexed by a `key_hash`, and the replies that wait for them.
 //! - `entities` has the window states of rolling features as they will be after the commit.
 //! - `admission` and `charges` count them against the limits of the partition and of each map.
 //!
@@ -15,5 +15,5 @@ pub(super) mod entities;
 pub(super) mod key_hash;
 mod latest;
 pub(super) mod log_writer;
-pub(super) mod pending;
 pub(super) mod positions;
+pub(super) mod uncommitted;

@@ -51,7 +51,11 @@ impl Primary<'_> {
         let now_us = self.env.now.mono_us;
         assert_eq!(self.env.configuration.primary, self.env.me, "a primary has outlived its role");
         assert_eq!(head.seq, self.state.end().seq, "the head is not at the end of the log");
-        assert_eq!(head.pending.len(), self.state.tail.iter().count(), "an uncommitted entry is not pending");
+        assert_eq!(
+            head.uncommitted.len(),
+            self.state.tail.iter().count(),
+            "an uncommitted entry is not pending"
+        );
 
         match self.primary.phase {
             Phase::TakingOver { upto, .. } => {

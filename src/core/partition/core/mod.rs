@@ -297,10 +297,10 @@ impl Core {
         let error = || not_primary(self.env.partition, &self.env.configuration);
         match input {
             Input::Request(request) => {
-                effects.push(Effect::Reply { origin: request.origin, answer: Err(error()) });
+                effects.push(Effect::Reply { reply_to: request.reply_to, answer: Err(error()) });
             }
-            Input::Job(batch) => effects.push(Effect::WorkReply(batch.origin, Err(error()))),
-            Input::Source(origin, _) => effects.push(Effect::WorkReply(*origin, Err(error()))),
+            Input::Job(batch) => effects.push(Effect::WorkReply(batch.reply_to, Err(error()))),
+            Input::Source(reply_to, _) => effects.push(Effect::WorkReply(*reply_to, Err(error()))),
             Input::EndSession(session) => self.state.leave_session(*session),
             _ => {}
         }

@@ -88,7 +88,7 @@ impl Core {
     /// operation that waits for them, and returns its request.
     fn prefetch_primary(&self, step: PrefetchStep<'_>) -> Option<&Request> {
         let Role::Primary(primary) = &self.role else { return None };
-        primary.head.pending.prefetch();
+        primary.head.uncommitted.prefetch();
 
         let PrefetchStep::Scores(ticket) = step else { return None };
         primary.operations.prefetch(primary.score_requests.operation_of(ticket)?)

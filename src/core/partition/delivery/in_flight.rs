@@ -10,7 +10,7 @@
 
 use embergrid_types::{MapId, PartitionId, Seq};
 
-use super::{pending::PendingEvents, turns::Turns};
+use super::{announced::AnnouncedEvents, ranks::RankCursors};
 use crate::partition::messages::{
     effect::Effect,
     exchange::{Exchange, OutboxEvent},
@@ -25,9 +25,9 @@ const IDLE_BATCH_US: u64 = 5_000_000;
 #[derive(Debug, Default)]
 pub(crate) struct InFlight {
     /// The events that reads have announced.
-    pub(crate) pending: PendingEvents,
+    pub(crate) announced: AnnouncedEvents,
     /// The reorder buffer for the reads of batches.
-    pub(crate) turns: Turns,
+    pub(crate) ranks: RankCursors,
     /// The time of the next sweep. `None` while there is nothing to sweep.
     pub(crate) sweep_us: Option<u64>,
 }
@@ -41,8 +41,8 @@ impl InFlight {
     /// Notes that an event has been delivered, and that the log entry `seq` will fold it into its window
     /// state.
     pub(crate) fn note_delivery(&mut self, map: MapId, from: PartitionId, event: &OutboxEvent, seq: Seq) {
-        self.pending.note_delivery(map, from, event, seq);
-        self.turns.note_delivery(map, event);
+        self.announced.note_delivery(map, from, event, seq);
+        self.ranks.note_delivery(map, event);
     }
 
     /// If a sweep is due, drops the state that has timed out, and inquires about old events.
@@ -52,12 +52,12 @@ impl InFlight {
             _ => return,
         }
 
-        self.turns.evict(now_us.saturating_sub(IDLE_BATCH_US));
-        for ((source, map), rows) in self.pending.sweep() {
+        self.ranks.evict(now_us.saturating_sub(IDLE_BATCH_US));
+        for ((source, map), rows) in self.announced.sweep() {
             effects.push(Effect::exchange(source, Exchange::Inquire(map, rows)));
         }
 
-        if !self.pending.is_empty() || !self.turns.is_empty() {
+        if !self.announced.is_empty() || !self.ranks.is_empty() {
             self.schedule_sweep(now_us);
         }
     }

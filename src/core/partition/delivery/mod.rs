@@ -8,13 +8,13 @@
 //! - `outbox` indexes the committed events that a source has yet to deliver.
 //! - `inbox` holds the deliveries that a target has yet to acknowledge.
 //! - `in_flight` keeps the state that reads leave at their target: the events that they have announced
-//!   (`pending`, with the cache `overlay`), and the order of the reads of a batch (`turns`).
+//!   (`announced`, with the cache `overlay`), and the order of the reads of a batch (`ranks`).
 //!
 //! The messages themselves are handled in [`exchanges`](super::exchanges).
 
+pub(super) mod announced;
 pub(super) mod in_flight;
 pub(super) mod inbox;
 pub(super) mod outbox;
 mod overlay;
-pub(super) mod pending;
-pub(super) mod turns;
+pub(super) mod ranks;

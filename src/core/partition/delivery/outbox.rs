@@ -40,7 +40,7 @@ use crate::{
         messages::{
             effect::Effect,
             exchange::{Delivery, Exchange, OutboxEvent},
-            reply::PendingReply,
+            reply::HeldReply,
         },
         replica::entry::{Change, Entry},
         replication::{env::ReplicaEnv, phase::Phase},
@@ -126,7 +126,7 @@ pub(crate) struct Undelivered {
     /// The time at which this primary queued the events.
     pub(crate) since_us: u64,
     /// The replies that wait for the delivery: to the entry's request, and to its retries.
-    pub(crate) replies: SmallVec<[PendingReply; 1]>,
+    pub(crate) replies: SmallVec<[HeldReply; 1]>,
     /// The time at which the replies stop waiting.
     until_us: u64,
 }
@@ -212,7 +212,7 @@ impl Outbox {
     pub(crate) fn reply_after(
         &mut self,
         seq: Seq,
-        reply: PendingReply,
+        reply: HeldReply,
         until_us: u64,
         effects: &mut Vec<Effect>,
     ) {
@@ -295,7 +295,7 @@ impl Outbox {
     }
 
     /// Gives up the index, and returns the replies that still wait. Their writes are committed.
-    pub(crate) fn into_replies(self) -> impl Iterator<Item = PendingReply> {
+    pub(crate) fn into_replies(self) -> impl Iterator<Item = HeldReply> {
         self.entries.into_values().flat_map(|entry| entry.replies)
     }
 

@@ -7,13 +7,13 @@
 //! - `reads` answers the reads of context.
 //! - `inquiries` confirms that the events which such reads have announced will still be delivered.
 //! - `send` and `receive` are the two ends of a delivery.
-//! - `mark` defines the delivery watermark, which tells the receiver which events it has folded already.
+//! - `watermark` defines the delivery watermark, which tells the receiver which events it has folded already.
 
 mod inquiries;
-mod mark;
 mod reads;
 mod receive;
 mod send;
+mod watermark;
 
 use crate::partition::{commit::log_writer::LogWriter, view::View};
 

@@ -17,16 +17,16 @@ use embergrid_base::{
 };
 use embergrid_definitions::{
     enrich::{Enricher, Section, Windows},
-    expr::{Source, StepBudget},
+    expr::{RowInput, StepBudget},
     rolling::WindowState,
 };
-use embergrid_types::{KeyRef, PartitionId, Turn};
+use embergrid_types::{BatchRank, KeyRef, PartitionId};
 
-use super::{Exchanges, mark::Mark};
+use super::{Exchanges, watermark::DeliveryWatermark};
 use crate::{
     partition::{
         commit::positions::Positions,
-        delivery::{pending::Values, turns::Arrival},
+        delivery::{announced::Values, ranks::Arrival},
         draft::text_bytes,
         messages::{
             effect::Effect,
@@ -44,14 +44,14 @@ impl<'a> Exchanges<'a> {
         if self.may_be_delivered(from, &read) {
             return;
         }
-        let Some(turn) = read.turn else {
+        let Some(batch_rank) = read.batch_rank else {
             self.answer_read(from, &mut read, effects);
             return;
         };
 
         // A repeat gets the first answer, because a new one would count later rows of the batch.
         let id = read.id;
-        if let Some(row) = self.log.maintenance.in_flight.turns.kept_answer(turn, id) {
+        if let Some(row) = self.log.maintenance.in_flight.ranks.kept_answer(batch_rank, id) {
             effects.push(Effect::exchange(from, Exchange::Values { id, row }));
             return;
         }
@@ -61,15 +61,15 @@ impl<'a> Exchanges<'a> {
 
         // The sender is told if its read is held. That restarts its deadline, so that waiting does not cost
         // it the values.
-        self.take_turn(turn, Arrival::Read(from, read), effects);
-        if self.log.maintenance.in_flight.turns.is_held(turn) {
+        self.take_rank(batch_rank, Arrival::Read(from, read), effects);
+        if self.log.maintenance.in_flight.ranks.is_held(batch_rank) {
             effects.push(Effect::exchange(from, Exchange::Held(id)));
         }
     }
 
     /// Handles the notice that no read will come for a rank, and answers the reads that have waited for it.
-    pub(crate) fn handle_skip(&mut self, turn: Turn, effects: &mut Vec<Effect>) {
-        self.take_turn(turn, Arrival::Skip, effects);
+    pub(crate) fn handle_skip(&mut self, batch_rank: BatchRank, effects: &mut Vec<Effect>) {
+        self.take_rank(batch_rank, Arrival::Skip, effects);
     }
 
     /// Whether a later delivery from the same partition has overtaken a read, and may have brought the event
@@ -79,34 +79,35 @@ impl<'a> Exchanges<'a> {
     /// repeats the read with a new position in its log.
     fn may_be_delivered(&self, from: PartitionId, read: &Read) -> bool {
         let Some(announcement) = &read.announcement else { return false };
-        let mark = Positions(&self.log).get::<Mark>(read.map.marks(), from.0.into());
-        mark.may_cover(announcement.earliest) && !Mutant::AnnouncesAfterDelivery.is_on()
+        let watermark =
+            Positions(&self.log).get::<DeliveryWatermark>(read.map.delivery_watermarks(), from.0.into());
+        watermark.may_cover(announcement.earliest) && !Mutant::AnnouncesAfterDelivery.is_on()
     }
 
     /// Puts the message for a rank into the reorder buffer, and handles all messages of its batch that are
     /// due then.
-    fn take_turn(&mut self, turn: Turn, arrival: Arrival, effects: &mut Vec<Effect>) {
+    fn take_rank(&mut self, batch_rank: BatchRank, arrival: Arrival, effects: &mut Vec<Effect>) {
         let in_flight = &mut self.log.maintenance.in_flight;
         let now_us = self.log.env.now.mono_us;
         in_flight.schedule_sweep(now_us);
 
-        if let Some(arrival) = in_flight.turns.arrive(turn, arrival, now_us) {
-            self.handle_due(turn, arrival, effects);
+        if let Some(arrival) = in_flight.ranks.arrive(batch_rank, arrival, now_us) {
+            self.handle_due(batch_rank, arrival, effects);
         }
-        while let Some((due, arrival)) = self.log.maintenance.in_flight.turns.pop_due(turn) {
+        while let Some((due, arrival)) = self.log.maintenance.in_flight.ranks.pop_due(batch_rank) {
             self.handle_due(due, arrival, effects);
         }
     }
 
     /// Handles a message whose rank is due, and lets the next rank follow. If a read gets no answer now, the
     /// next rank goes on waiting for its repeat.
-    fn handle_due(&mut self, turn: Turn, arrival: Arrival, effects: &mut Vec<Effect>) {
+    fn handle_due(&mut self, batch_rank: BatchRank, arrival: Arrival, effects: &mut Vec<Effect>) {
         let has_passed = match arrival {
             Arrival::Read(from, mut read) => self.answer_read(from, &mut read, effects),
             Arrival::Skip => true,
         };
         if has_passed {
-            self.log.maintenance.in_flight.turns.pass(turn);
+            self.log.maintenance.in_flight.ranks.pass(batch_rank);
         }
     }
 
@@ -146,11 +147,11 @@ impl<'a> Exchanges<'a> {
         // Answering takes the announcement out of the read.
         let announces_event = read.announcement.is_some();
         let answer = if let Some(windows) = section.windows()
-            && read.counts_pending
+            && read.counts_announced
         {
             in_flight.schedule_sweep(now_us);
             let committed = window_state_in(record.as_ref());
-            in_flight.pending.read(from, read, windows, committed, now_us, |read, state| {
+            in_flight.announced.read(from, read, windows, committed, now_us, |read, state| {
                 section_values(enricher, section, Some(state.0), read)
             })
         } else {
@@ -160,10 +161,10 @@ impl<'a> Exchanges<'a> {
 
         // An announced event keeps the answer for repeats of its read. Without one, the reorder buffer has
         // to.
-        if let Some(turn) = read.turn
+        if let Some(batch_rank) = read.batch_rank
             && !announces_event
         {
-            in_flight.turns.keep_answer(turn, read.id, row.clone());
+            in_flight.ranks.keep_answer(batch_rank, read.id, row.clone());
         }
         effects.push(Effect::exchange(from, Exchange::Values { id: read.id, row }));
         true
@@ -191,7 +192,7 @@ fn section_values(enricher: &Enricher, section: &Section, record: Option<&[u8]>,
     let source = read.row.as_ref().and_then(|written| {
         let key = KeyRef::from_packed(written.key()).ok()?;
         let row = RowRef::trusted(&enricher.schema, written.value()).ok()?;
-        Some(Source::row(row, key, &steps))
+        Some(RowInput::row(row, key, &steps))
     });
     let features = section.read(record, read.at, read.ready, source.as_ref())?;
     let known = features.values();

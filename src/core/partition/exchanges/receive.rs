@@ -14,7 +14,7 @@ use embergrid_definitions::rolling::{Event, Events};
 use embergrid_types::{MapId, PartitionId, Timestamp};
 use smallvec::SmallVec;
 
-use super::{Exchanges, mark::Mark};
+use super::{Exchanges, watermark::DeliveryWatermark};
 use crate::{
     partition::{
         commit::{entities::committed, log_writer::NewEntry, positions::Positions},
@@ -111,9 +111,9 @@ impl Exchanges<'_> {
         let mut changes = SmallVec::with_capacity(2 * arrived.len());
         for (from, delivery) in &arrived {
             if self.view.maps.contains_key(&delivery.map)
-                && let Some(mark) = self.take_new(*from, delivery, &mut new_events)
+                && let Some(watermark) = self.take_new(*from, delivery, &mut new_events)
             {
-                changes.push(mark);
+                changes.push(watermark);
             }
         }
 
@@ -160,8 +160,11 @@ impl Exchanges<'_> {
         new_events: &mut NewEvents<'e>,
     ) -> Option<Change> {
         let map = delivery.map;
-        let (raise, before) =
-            Positions(&self.log).raise(map.marks(), from.0.into(), &Mark::after(delivery)?)?;
+        let (raise, before) = Positions(&self.log).raise(
+            map.delivery_watermarks(),
+            from.0.into(),
+            &DeliveryWatermark::after(delivery)?,
+        )?;
 
         let seq = self.log.next_seq();
         let maintenance = &mut *self.log.maintenance;

@@ -11,7 +11,7 @@ use embergrid_types::{Error, Result, RowVersion};
 use super::results::{Stored, outdated};
 use crate::partition::{
     messages::{
-        barrier::{Barrier, Mark},
+        barrier::{Barrier, BarrierPosition},
         reply::WorkReply,
     },
     request::OpId,
@@ -30,8 +30,9 @@ impl WritePath<'_> {
             return Ok(Stored { reply: WorkReply::Horizons(horizons), ..Stored::default() });
         }
 
-        let mark = Mark { version: RowVersion(self.log.head.seq.0), operation: self.table.last_id().0 };
-        Ok(Stored { reply: WorkReply::Reached(mark), ..Stored::default() })
+        let reached =
+            BarrierPosition { version: RowVersion(self.log.head.seq.0), operation: self.table.last_id().0 };
+        Ok(Stored { reply: WorkReply::Reached(reached), ..Stored::default() })
     }
 
     /// Fails unless the condition of a barrier holds.

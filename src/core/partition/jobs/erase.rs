@@ -37,11 +37,11 @@ impl WritePath<'_> {
                 let removals = entities.iter().filter_map(|entity| self.log.remove_latest(known, entity));
                 Ok(Stored::new(removals.collect()))
             }
-            EraseStep::PendingEvents => {
+            EraseStep::AnnouncedEvents => {
                 // Reads count an event that a write has announced but not delivered. If that write was lost,
                 // the event would show its values to other rows until it times out.
                 for (id, plan) in known.plans() {
-                    self.log.maintenance.in_flight.pending.erase(id, |key, event| {
+                    self.log.maintenance.in_flight.announced.erase(id, |key, event| {
                         eraser.owns_window_state(id, key.payload())
                             || event.tags(&plan.layout).any(|tag| eraser.erases(tag))
                     });

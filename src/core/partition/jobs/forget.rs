@@ -65,16 +65,16 @@ pub(crate) fn forget(
 
 /// Whether a window state has an event after `since`, or may get one when a delivery commits.
 fn is_active(log: &mut LogWriter<'_>, id: MapId, entity: &[u8], since: Timestamp) -> bool {
-    let pending = &mut log.head.entities;
+    let uncommitted = &mut log.head.entities;
 
     // A section gets its events by deliveries from other partitions. Its uncommitted window state has only
     // the last of the uncommitted deliveries, so its newest time proves nothing.
     let is_section = id != id.owner();
-    if is_section && pending.queue(id, entity).is_some() {
+    if is_section && uncommitted.queue(id, entity).is_some() {
         return true;
     }
 
-    let latest = pending.latest(&log.state.store, id, entity);
+    let latest = uncommitted.latest(&log.state.store, id, entity);
     window_state_in(latest.as_ref()).newest().is_some_and(|newest_ms| newest_ms > since.0)
 }
 

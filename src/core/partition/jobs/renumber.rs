@@ -17,7 +17,7 @@ use embergrid_base::row::{CREATED, Editor, RowRef, Scalar};
 use embergrid_catalog::RestoredMap;
 use embergrid_types::{Error, MapId, Result, RowVersion, Seq, affinity_of};
 
-use super::restore::is_high_water_mark;
+use super::restore::is_high_watermark;
 use crate::{
     partition::{
         replica::{
@@ -74,8 +74,8 @@ impl Renumbering {
 
         // Of this hidden table only the times of expired events are restored. Its delivery watermarks are
         // positions in the logs of the old cluster.
-        if table == table.marks() {
-            records.retain(is_high_water_mark);
+        if table == table.delivery_watermarks() {
+            records.retain(is_high_watermark);
         }
         if map.map.latest_of.is_some() {
             self.shown.extend(records.iter().map(|latest| (latest.key().into(), latest.row_version())));
@@ -106,7 +106,7 @@ impl Renumbering {
         Ok(Record::new(&Parts {
             value: value.as_deref().unwrap_or(record.value()),
             row_version: RESTORED,
-            source_mark: None,
+            source_tag: None,
             lineage: lineage.collect(),
             ..record.parts()
         }))

@@ -3,9 +3,9 @@
 //!
 //! A backup has the rows and the window states of its maps, and the records of two more hidden tables:
 //! - The *watermarks of splits* say how far each partition has applied the records of source connectors.
-//! - A map's table [`MapId::marks`] has two kinds of records. The *delivery watermarks* say how far the
-//!   events from other partitions have been folded. The *high-water marks* are the latest event times among
-//!   the expired rows, by which jobs know that rows are missing.
+//! - A map's table [`MapId::delivery_watermarks`] has two kinds of records. The *delivery watermarks* say how
+//!   far the events from other partitions have been folded. The *high-water marks* are the latest event times
+//!   among the expired rows, by which jobs know that rows are missing.
 //!
 //! The records come to the primary in batches. A batch may be repeated, so storing it is idempotent.
 
@@ -37,38 +37,38 @@ use crate::{
 /// Only delivery watermarks are left out. They are positions in the logs of this cluster, and mean nothing in
 /// another.
 pub fn is_saved(table: MapId, record: &Record) -> bool {
-    table != table.marks() || is_high_water_mark(record)
+    table != table.delivery_watermarks() || is_high_watermark(record)
 }
 
 /// The numbers of the partitions that get a record of a backup, in a cluster of `count` partitions.
 ///
-/// `origin` is the partition that has saved the record. It is `None` if the backup has another number of
+/// `reply_to` is the partition that has saved the record. It is `None` if the backup has another number of
 /// partitions.
 pub fn restored_partitions(
     table: MapId,
     record: &Record,
-    origin: Option<PartitionId>,
+    reply_to: Option<PartitionId>,
     count: u16,
 ) -> Range<u16> {
     let only = |partition: PartitionId| partition.0..partition.0 + 1;
     if table == MapId::WATERMARKS {
         // With another number of partitions, nothing tells where the watermark of a split belongs.
-        origin.map_or(0..0, only)
-    } else if table != table.marks() {
+        reply_to.map_or(0..0, only)
+    } else if table != table.delivery_watermarks() {
         // Rows and window states are placed by their keys.
         only(partition_of_packed(record.key(), count))
-    } else if is_high_water_mark(record) {
+    } else if is_high_watermark(record) {
         // With another number of partitions, the expired rows could have belonged to any of them.
-        origin.map_or(0..count, only)
+        reply_to.map_or(0..count, only)
     } else {
         0..0
     }
 }
 
-/// Whether a record of the table [`MapId::marks`] has the time of the newest expired row. The lower ids are
-/// those of delivery watermarks.
-pub(super) fn is_high_water_mark(mark: &Record) -> bool {
-    id_of(mark).is_some_and(|id| id >= FIRST_ID)
+/// Whether a record of the table [`MapId::delivery_watermarks`] has the time of the newest expired row. The
+/// lower ids are those of delivery watermarks.
+pub(super) fn is_high_watermark(watermark: &Record) -> bool {
+    id_of(watermark).is_some_and(|id| id >= FIRST_ID)
 }
 
 impl WritePath<'_> {
@@ -85,7 +85,7 @@ impl WritePath<'_> {
 
         let mut changes = Changes::new();
         for row in rows {
-            if table == table.marks() && is_high_water_mark(&row) {
+            if table == table.delivery_watermarks() && is_high_watermark(&row) {
                 // A partition may get the high-water marks of several saved partitions, and keeps the
                 // highest.
                 if let Some(id) = id_of(&row)

@@ -18,7 +18,7 @@ use crate::partition::{
     messages::{
         effect::Effect,
         job_batch::{JobBatch, JobWork},
-        reply::{PendingReply, WorkReply},
+        reply::{HeldReply, WorkReply},
     },
     replica::entry::Changes,
     view::MapView,
@@ -52,14 +52,18 @@ pub(super) fn outdated() -> Error {
 
 impl WritePath<'_> {
     /// Stores a batch in one log entry, and replies when that commits.
-    pub(crate) fn handle_job(&mut self, JobBatch { origin, map, work }: JobBatch, effects: &mut Vec<Effect>) {
+    pub(crate) fn handle_job(
+        &mut self,
+        JobBatch { reply_to, map, work }: JobBatch,
+        effects: &mut Vec<Effect>,
+    ) {
         if let Err(error) = self.log.check_serving() {
-            return effects.push(Effect::WorkReply(origin, Err(error)));
+            return effects.push(Effect::WorkReply(reply_to, Err(error)));
         }
 
         let resolved = match work {
             // An update job is the exception: each of its rows takes the whole path of a write.
-            JobWork::Update(job, keys) => return self.begin_update(origin, job, keys, effects),
+            JobWork::Update(job, keys) => return self.begin_update(reply_to, job, keys, effects),
             JobWork::Barrier(barrier) => self.barrier(&map, barrier),
             JobWork::Amend(kind, amendments) => self.amend(&map, &*kind, &amendments),
             JobWork::OpenJournal(rebuild) => self.open_journal(&map, &rebuild),
@@ -73,15 +77,15 @@ impl WritePath<'_> {
         };
         let Stored { changes, reply, incidents } = match resolved {
             Ok(stored) => stored,
-            Err(error) => return effects.push(Effect::WorkReply(origin, Err(error))),
+            Err(error) => return effects.push(Effect::WorkReply(reply_to, Err(error))),
         };
         effects.extend(incidents.into_iter().map(|incident| Effect::Incident(map.map.clone(), incident)));
 
         // Even without changes, the reply may rest on uncommitted entries. So it waits until all of them have
         // committed.
-        let reply = PendingReply::Work(origin, Box::new(Ok(reply)));
+        let reply = HeldReply::Work(reply_to, Box::new(Ok(reply)));
         if changes.is_empty() {
-            return self.log.head.pending.reply_after_all(reply, effects);
+            return self.log.head.uncommitted.reply_after_all(reply, effects);
         }
 
         let entry = NewEntry {

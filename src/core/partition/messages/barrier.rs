@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 /// The position at which a primary has reached a barrier.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Mark {
+pub struct BarrierPosition {
     /// The seq of the last entry before it.
     pub version: RowVersion,
     /// The number of the last operation that had to wait, for example for its scores. It means nothing to a
@@ -26,7 +26,7 @@ pub enum Barrier {
     /// the job's changes of rows.
     Definition,
     /// The map's events from before an earlier barrier are delivered to the partitions of their entities.
-    Delivered(Mark),
+    Delivered(BarrierPosition),
     /// No row has expired that the windows of this map or section still count. Otherwise the reply is
     /// `invalid`.
     Unexpired(MapId),
@@ -37,5 +37,5 @@ pub enum Barrier {
     Idle(JobId),
     /// The partition has the job's definition of the map, and the operations on it from before an earlier
     /// barrier have ended.
-    Finished(Mark),
+    Finished(BarrierPosition),
 }

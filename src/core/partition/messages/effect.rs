@@ -18,7 +18,7 @@ use crate::{
     binding::Compiled,
     partition::{
         replica::{entry::Entry, log::LogRange},
-        request::{Origin, Outcome, Request},
+        request::{Outcome, ReplyTo, Request},
         scores::{canary::Served, decisions::Decided, requests::Ticket},
         view::{MapView, drift::NewLabel},
     },
@@ -40,12 +40,12 @@ pub enum Effect {
     /// Send a reply to a client.
     Reply {
         /// The reply address of the request.
-        origin: Origin,
+        reply_to: ReplyTo,
         /// The answer.
         answer: Result<Outcome, Error>,
     },
     /// Send a reply to a source or a job.
-    WorkReply(Origin, Result<WorkReply, Error>),
+    WorkReply(ReplyTo, Result<WorkReply, Error>),
     /// Forward a request that was not executed to the new primary, after a hand-over. The request keeps its
     /// id, and the answer goes to its reply address. A caller that cannot forward may refuse it as a request
     /// for another primary.

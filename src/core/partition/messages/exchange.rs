@@ -17,8 +17,8 @@ use bytes::Bytes;
 use embergrid_base::mutant::Mutant;
 use embergrid_definitions::{enrich::SectionEvent, rolling::RowId};
 use embergrid_types::{
-    CatalogVersion, Epoch, Generation, Key, KeyKind, MapId, Position, RowVersion, SchemaId, Seq, Timestamp,
-    Turn,
+    BatchRank, CatalogVersion, Epoch, Generation, Key, KeyKind, MapId, Position, RowVersion, SchemaId, Seq,
+    Timestamp,
 };
 use serde::{Deserialize, Serialize};
 
@@ -46,7 +46,7 @@ pub enum Exchange {
     /// Says that a read has arrived, and waits for the reads of lower ranks.
     Held(ReadId),
     /// Gives up a rank for which no read will come, so that higher ranks need not wait for it.
-    Skip(Turn),
+    Skip(BatchRank),
     /// Asks whether these rows of a map are still in flight. Their events were announced to the sender, and
     /// not delivered yet.
     Inquire(MapId, Vec<RowId>),
@@ -99,11 +99,11 @@ pub struct Read {
     /// The row that is written, if the section compares its values.
     pub row: Option<Record>,
     /// Whether it counts announced events. A dry run does not.
-    pub counts_pending: bool,
+    pub counts_announced: bool,
     /// The row's event for this window state, if it has one.
     pub announcement: Option<Announcement>,
     /// The rank of the reading row, if other rows of its batch share the window state.
-    pub turn: Option<Turn>,
+    pub batch_rank: Option<BatchRank>,
     /// Whether it has given up waiting for the reads of lower ranks.
     pub is_overdue: bool,
     /// The most bytes of texts that a lookup may answer with. The sender has to reserve memory before it asks
@@ -219,8 +219,8 @@ impl OutboxEvent {
 
 /// A position as the number of an event. It is packed big-endian, so that the bytes sort as the positions do.
 impl Monotonic for Position {
-    fn is_above(&self, mark: &Self) -> bool {
-        if Mutant::MarksWithoutGeneration.is_on() { self.seq > mark.seq } else { self > mark }
+    fn is_above(&self, watermark: &Self) -> bool {
+        if Mutant::WatermarksWithoutGeneration.is_on() { self.seq > watermark.seq } else { self > watermark }
     }
 
     fn pack(&self) -> impl AsRef<[u8]> {

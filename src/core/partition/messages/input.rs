@@ -22,7 +22,7 @@ use crate::{
     partition::{
         limits::KeyLimit,
         replica::{entry::Entry, persistence::Receipt},
-        request::{Origin, Request},
+        request::{ReplyTo, Request},
         scores::requests::Ticket,
         view::View,
     },
@@ -57,7 +57,7 @@ pub enum Input {
     /// A job has computed something for rows that are stored.
     Job(JobBatch),
     /// A source has read records. The reply goes to the given reply address.
-    Source(Origin, SourceBatch),
+    Source(ReplyTo, SourceBatch),
     /// The node has another version of the catalog. It takes effect here through an entry of the log.
     View(Arc<View>),
     /// Time has passed: see [`Core::next_deadline`](crate::partition::Core::next_deadline).

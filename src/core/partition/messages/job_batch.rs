@@ -20,7 +20,7 @@ use super::{
     rebuild::{JournalPosition, Rebuild, RebuiltState},
 };
 use crate::{
-    partition::{request::Origin, view::MapView},
+    partition::{request::ReplyTo, view::MapView},
     store::Record,
 };
 
@@ -28,7 +28,7 @@ use crate::{
 #[derive(Debug)]
 pub struct JobBatch {
     /// The reply address.
-    pub origin: Origin,
+    pub reply_to: ReplyTo,
     /// The map and its bindings as the job knew them. If they have changed in the partition, work that
     /// depends on them gets a `conflict`.
     pub map: Arc<MapView>,
@@ -92,7 +92,7 @@ pub enum EraseStep {
     LatestRows(Vec<Key>),
     /// Drops the events that were announced and not delivered yet. One whose write never commits would
     /// otherwise show its values to other rows until it times out.
-    PendingEvents,
+    AnnouncedEvents,
     /// Drops window states of the map or of a [section](MapId::section), or erases values in them.
     WindowStates(MapId, Vec<Key>),
 }

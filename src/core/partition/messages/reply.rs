@@ -2,13 +2,13 @@
 //!
 //! Sources and jobs send batches of work, and get a [`WorkReply`] whose variant depends on the request. No
 //! reply, to them or to a client, is sent before its entry has committed, because a failover could still undo
-//! that. Until then it is kept as a [`PendingReply`].
+//! that. Until then it is kept as a [`HeldReply`].
 
 use embergrid_types::Error;
 use serde::{Deserialize, Serialize};
 
-use super::{barrier::Mark, effect::Effect, rebuild::JournalReading, source_batch::BatchReply};
-use crate::partition::{replica::entry::Answer, request::Origin};
+use super::{barrier::BarrierPosition, effect::Effect, rebuild::JournalReading, source_batch::BatchReply};
+use crate::partition::{replica::entry::Answer, request::ReplyTo};
 
 /// The reply to the batch of a source or a job. It is sent when the batch and all earlier entries are
 /// committed.
@@ -20,7 +20,7 @@ pub enum WorkReply {
     /// The reply to the records of a source.
     Source(BatchReply),
     /// The reply to a barrier: the position at which it was reached.
-    Reached(Mark),
+    Reached(BarrierPosition),
     /// The reply to the barrier `Horizons`: the latest event times among the rows that have expired in the
     /// partition.
     Horizons(embergrid_definitions::rolling::Horizons),
@@ -43,9 +43,9 @@ pub enum WorkReply {
 
 impl WorkReply {
     /// The position in the reply to a barrier; `internal` for any other reply.
-    pub(crate) fn into_mark(self) -> Result<Mark, Error> {
+    pub(crate) fn into_position(self) -> Result<BarrierPosition, Error> {
         match self {
-            WorkReply::Reached(mark) => Ok(mark),
+            WorkReply::Reached(reached) => Ok(reached),
             other => Err(other.unexpected()),
         }
     }
@@ -66,26 +66,28 @@ impl WorkReply {
 
 /// A reply with its reply address, which is sent when an entry commits.
 #[derive(Debug)]
-pub(crate) enum PendingReply {
+pub(crate) enum HeldReply {
     /// The answer to a client's request.
-    Client(Origin, Answer),
+    Client(ReplyTo, Answer),
     /// The reply to the batch of a source or a job.
-    Work(Origin, Box<Result<WorkReply, Error>>),
+    Work(ReplyTo, Box<Result<WorkReply, Error>>),
 }
 
-impl PendingReply {
+impl HeldReply {
     pub(crate) fn send(self, effects: &mut Vec<Effect>) {
         effects.push(match self {
-            Self::Client(origin, answer) => Effect::Reply { origin, answer: answer.map_err(|error| *error) },
-            Self::Work(origin, reply) => Effect::WorkReply(origin, *reply),
+            Self::Client(reply_to, answer) => {
+                Effect::Reply { reply_to, answer: answer.map_err(|error| *error) }
+            }
+            Self::Work(reply_to, reply) => Effect::WorkReply(reply_to, *reply),
         });
     }
 
     /// The effect that sends `error` to the same address, instead of the reply.
     pub(crate) fn fail(self, error: Error) -> Effect {
         match self {
-            Self::Client(origin, _) => Effect::Reply { origin, answer: Err(error) },
-            Self::Work(origin, _) => Effect::WorkReply(origin, Err(error)),
+            Self::Client(reply_to, _) => Effect::Reply { reply_to, answer: Err(error) },
+            Self::Work(reply_to, _) => Effect::WorkReply(reply_to, Err(error)),
         }
     }
 }

@@ -17,7 +17,7 @@ use std::num::NonZeroI64;
 use bytes::Bytes;
 use embergrid_base::row::Patch;
 use embergrid_catalog::Source;
-use embergrid_types::{Class, ConnectorId, Error, Key, Offset, RowVersion, SplitId, Timestamp, Turn};
+use embergrid_types::{BatchRank, Class, ConnectorId, Error, Key, Offset, RowVersion, SplitId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -82,7 +82,7 @@ pub struct SourceRecord {
     pub snapshot: Option<SnapshotKind>,
     /// The record's ranks among those that are sent with it and read the same window states. The reader fills
     /// them in (rule 93).
-    pub turns: Vec<Turn>,
+    pub ranks: Vec<BatchRank>,
     /// The admission time of its event, which the reader fills in too: see
     /// [`Precedence`](embergrid_types::Precedence).
     pub batch_time_us: Option<NonZeroI64>,
@@ -149,7 +149,7 @@ impl SourceRecord {
             position: None,
             changed_at: None,
             snapshot: None,
-            turns: Vec::new(),
+            ranks: Vec::new(),
             batch_time_us: None,
             guard: None,
         }

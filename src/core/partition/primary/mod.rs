@@ -35,9 +35,9 @@ use crate::partition::{
     commit::{
         admission::Admission,
         charges::Charges,
-        entities::PendingEntities,
+        entities::UncommittedEntities,
         log_writer::{LogHead, LogWriter},
-        pending::PendingCommits,
+        uncommitted::UncommittedEntries,
     },
     delivery::outbox::Backlog,
     exchanges::Exchanges,
@@ -120,9 +120,9 @@ impl PrimaryState {
                 seq: upto,
                 time: state.tail.last().map_or(state.time, |entry| entry.time),
                 catalog: state.log.catalog(),
-                pending: PendingCommits::default(),
+                uncommitted: UncommittedEntries::default(),
                 definitions: state.window_states.definitions.clone(),
-                entities: PendingEntities::default(),
+                entities: UncommittedEntities::default(),
                 charges: Charges::default(),
             },
             admission: Admission::new(&env.limits),
@@ -273,7 +273,7 @@ impl Primary<'_> {
                 }
             }
             Input::Job(batch) => self.write_path().handle_job(batch, effects),
-            Input::Source(origin, batch) => self.write_path().handle_batch(origin, batch, effects),
+            Input::Source(reply_to, batch) => self.write_path().handle_batch(reply_to, batch, effects),
             Input::EndSession(session) if self.is_serving() => self.log().end_session(session, effects),
             Input::EndSession(session) => self.state.leave_session(session),
             Input::EvictAnswers if self.is_serving() => self.log().evict_idle(EvictionGoal::Answers, effects),
@@ -332,10 +332,10 @@ impl Primary<'_> {
             Exchange::Read(read) => self.exchanges().handle_read(from, read, effects),
             Exchange::TooLong(id, bytes) => self.write_path().handle_too_long(id, bytes, effects),
             Exchange::Held(id) => self.write_path().handle_held(id),
-            Exchange::Skip(turn) => self.exchanges().handle_skip(turn, effects),
+            Exchange::Skip(batch_rank) => self.exchanges().handle_skip(batch_rank, effects),
             Exchange::Inquire(map, rows) => self.write_path().answer_inquiry(from, map, rows, effects),
             Exchange::Confirm(map, rows) => {
-                self.primary.maintenance.in_flight.pending.confirm(from, map, rows)
+                self.primary.maintenance.in_flight.announced.confirm(from, map, rows)
             }
             Exchange::Values { id, row } => self.write_path().handle_values(id, row.as_deref(), effects),
             Exchange::Deliver(delivery) => self.exchanges().handle_delivery(from, delivery),

@@ -94,15 +94,17 @@ impl PrimaryState {
         let successor = if is_forwarded { next.primary_node() } else { None };
 
         // A source or a job sends its batch again, and watermarks or positions tell how far it has come.
-        for origin in self.operations.ingestion.origins().chain(self.operations.updates.origins()) {
-            effects.push(Effect::WorkReply(origin, Err(not_primary.clone())));
+        for reply_to in
+            self.operations.ingestion.reply_addresses().chain(self.operations.updates.reply_addresses())
+        {
+            effects.push(Effect::WorkReply(reply_to, Err(not_primary.clone())));
         }
 
         // Parked and deferred requests have no entry yet. They are forwarded if the role was handed over, and
         // otherwise refused.
         for op in self.operations.into_client_operations() {
-            for origin in op.retries {
-                let retry = Box::new(Request { origin, ..Request::clone(&op.request) });
+            for reply_to in op.retries {
+                let retry = Box::new(Request { reply_to, ..Request::clone(&op.request) });
                 effects.push(forward_or_refuse(retry, successor, &not_primary));
             }
             effects.push(forward_or_refuse(op.request, successor, &not_primary));
@@ -112,8 +114,8 @@ impl PrimaryState {
                 Input::Request(request) => {
                     effects.push(forward_or_refuse(request, successor, &not_primary));
                 }
-                Input::Job(JobBatch { origin, .. }) | Input::Source(origin, _) => {
-                    effects.push(Effect::WorkReply(origin, Err(not_primary.clone())));
+                Input::Job(JobBatch { reply_to, .. }) | Input::Source(reply_to, _) => {
+                    effects.push(Effect::WorkReply(reply_to, Err(not_primary.clone())));
                 }
                 _ => {}
             }
@@ -128,7 +130,7 @@ impl PrimaryState {
         // which says that nothing was done. A session repeats such a request, and the next primary knows its
         // outcome.
         let unknown = Error::unavailable(UNKNOWN);
-        for reply in self.head.pending.into_replies() {
+        for reply in self.head.uncommitted.into_replies() {
             effects.push(reply.fail(unknown.clone()));
         }
     }
@@ -142,6 +144,6 @@ fn forward_or_refuse(request: Box<Request>, successor: Option<NodeId>, not_prima
             Effect::Forward { to, request: Box::new(Request { id: None, ..*request }) }
         }
         Some(to) => Effect::Forward { to, request },
-        None => Effect::Reply { origin: request.origin, answer: Err(not_primary.clone()) },
+        None => Effect::Reply { reply_to: request.reply_to, answer: Err(not_primary.clone()) },
     }
 }

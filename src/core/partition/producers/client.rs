@@ -14,14 +14,14 @@ use embergrid_types::{Class, Error, ErrorDetail, RequestId, Seq, Timestamp};
 
 use crate::partition::{
     commit::admission::Cost,
-    delivery::turns::skip_turns,
+    delivery::ranks::skip_ranks,
     limits::KeyAdmission,
-    messages::{effect::Effect, reply::PendingReply},
+    messages::{effect::Effect, reply::HeldReply},
     replica::{
         entry::Answer,
         sessions::{EvictionGoal, RequestStatus},
     },
-    request::{Op, OpId, Origin, Request},
+    request::{Op, OpId, ReplyTo, Request},
     view::MapView,
     write::{WritePath, policy::Issuer},
 };
@@ -63,7 +63,7 @@ impl WritePath<'_> {
         // Later rows of its batch wait for the request's ranks (rule 93). An overloaded partition gives these
         // up, so the retry will be out of order.
         if error.class == Class::Overloaded
-            && !request.turns.is_empty()
+            && !request.ranks.is_empty()
             && let Some(map) = self.view.maps.get(&request.map)
         {
             effects.push(Effect::Incident(map.map.clone(), Incident::UnorderedWrite));
@@ -71,8 +71,8 @@ impl WritePath<'_> {
 
         // The request keeps its ranks if this replica does not serve, because it is sent again in a moment.
         let is_resent = matches!(error.class, Class::NotPrimary | Class::Unavailable);
-        skip_turns(&mut request.turns, |_| is_resent, self.log.env, effects);
-        effects.push(Effect::Reply { origin: request.origin, answer: Err(error) });
+        skip_ranks(&mut request.ranks, |_| is_resent, self.log.env, effects);
+        effects.push(Effect::Reply { reply_to: request.reply_to, answer: Err(error) });
     }
 
     /// Finds the first attempt of a retry. Returns `None` if the request is new.
@@ -122,8 +122,9 @@ impl WritePath<'_> {
             FirstAttempt::Waiting(op) => self.table.operation_mut(op),
             FirstAttempt::Appended(_) | FirstAttempt::Answered(_) => None,
         };
-        let is_needed = |turn: &_| waiting.as_ref().is_some_and(|first| first.request.turns.contains(turn));
-        skip_turns(&mut request.turns, is_needed, self.log.env, effects);
+        let is_needed =
+            |batch_rank: &_| waiting.as_ref().is_some_and(|first| first.request.ranks.contains(batch_rank));
+        skip_ranks(&mut request.ranks, is_needed, self.log.env, effects);
 
         match first {
             FirstAttempt::Waiting(op) => {
@@ -131,27 +132,27 @@ impl WritePath<'_> {
 
                 // Only a few retries may wait, so this one may displace an older one. A session waits only
                 // for its last attempt. With an idempotency key, each attempt is a call that needs a reply.
-                if let Some(origin) = first.add_retry(request.origin)
+                if let Some(reply_to) = first.add_retry(request.reply_to)
                     && request.is_keyed()
                 {
                     let error = Error::overloaded("too many repeats of the write wait for its first attempt");
-                    effects.push(Effect::Reply { origin, answer: Err(error.hint("retry after a pause")) });
+                    effects.push(Effect::Reply { reply_to, answer: Err(error.hint("retry after a pause")) });
                 }
             }
-            FirstAttempt::Appended(seq) => self.reply_when_committed(seq, request.origin),
+            FirstAttempt::Appended(seq) => self.reply_when_committed(seq, request.reply_to),
             FirstAttempt::Answered(answer) => {
-                self.reply_when_delivered(request, PendingReply::Client(request.origin, answer), effects);
+                self.reply_when_delivered(request, HeldReply::Client(request.reply_to, answer), effects);
             }
         }
     }
 
     /// Sends the answer to a committed write once its events have reached the other partitions, as the first
     /// reply would. They may still be undelivered, for example after a failover (rule 63).
-    fn reply_when_delivered(&mut self, request: &Request, reply: PendingReply, effects: &mut Vec<Effect>) {
+    fn reply_when_delivered(&mut self, request: &Request, reply: HeldReply, effects: &mut Vec<Effect>) {
         let enricher = self.view.maps.get(&request.map).and_then(|map| map.enricher.as_ref());
         let Some(enricher) = enricher else { return reply.send(effects) };
         let version = match &reply {
-            PendingReply::Client(_, Ok(outcome)) => outcome.version,
+            HeldReply::Client(_, Ok(outcome)) => outcome.version,
             _ => None,
         };
         let Some(version) = version else { return reply.send(effects) };
@@ -162,18 +163,18 @@ impl WritePath<'_> {
     }
 
     /// Sends the answer that an uncommitted entry holds as soon as the entry commits.
-    fn reply_when_committed(&mut self, seq: Seq, origin: Origin) {
+    fn reply_when_committed(&mut self, seq: Seq, reply_to: ReplyTo) {
         let log = &mut self.log;
         let entry = log.state.tail.at(seq);
         let Some(answered) = entry.and_then(|entry| entry.answered.as_ref()) else { return };
-        let reply = PendingReply::Client(origin, answered.answer.clone());
+        let reply = HeldReply::Client(reply_to, answered.answer.clone());
 
         // The tail begins directly after the last committed entry.
-        let is_pending = match usize::try_from(seq.0 - log.state.committed().seq.0 - 1) {
-            Ok(index) => log.head.pending.add_retry(index, reply),
+        let is_uncommitted = match usize::try_from(seq.0 - log.state.committed().seq.0 - 1) {
+            Ok(index) => log.head.uncommitted.add_retry(index, reply),
             Err(_) => false,
         };
-        debug_assert!(is_pending, "every uncommitted entry is pending");
+        debug_assert!(is_uncommitted, "every uncommitted entry is pending");
     }
 
     /// Refuses a new request that the partition cannot take now.

@@ -26,14 +26,14 @@ use crate::partition::{
         log_writer::{LogWriter, NewEntry},
         positions::Positions,
     },
-    delivery::turns::skip_turns,
+    delivery::ranks::skip_ranks,
     messages::{
         effect::Effect,
-        reply::{PendingReply, WorkReply},
+        reply::{HeldReply, WorkReply},
         source_batch::{BatchReply, RecordCounts, RecordOp, SourceBatch, SourceRecord},
     },
     replica::entry::Changes,
-    request::{Op, Origin, Request},
+    request::{Op, ReplyTo, Request},
     view::{
         View,
         sources::{OnDelete, SplitView},
@@ -59,16 +59,16 @@ impl Ingestion {
     fn sweep_action(&mut self, run_index: usize, log: &LogWriter<'_>) -> Result<SweepAction> {
         let run = &self.running[run_index];
         let split = run.next_record().split;
-        let Some(mark) = run.rules.mark(split) else { return Ok(SweepAction::Finish) };
+        let Some(source_tag) = run.rules.source_tag(split) else { return Ok(SweepAction::Finish) };
 
         // Another batch of the same source could put a row of an older split behind the scan, where it would
         // survive.
-        let is_same_source = |other: &Run| other.rules.marks_as == run.rules.marks_as;
-        if self.running.iter().any(|other| other.origin != run.origin && is_same_source(other)) {
+        let is_same_source = |other: &Run| other.rules.tags_as == run.rules.tags_as;
+        if self.running.iter().any(|other| other.reply_to != run.reply_to && is_same_source(other)) {
             return Err(Error::unavailable("the resync waits for earlier records of its source"));
         }
 
-        let sweep = self.sweeps.entry(split).or_insert_with(|| Sweep::new(run.map, mark, log));
+        let sweep = self.sweeps.entry(split).or_insert_with(|| Sweep::new(run.map, source_tag, log));
         Ok(sweep.next_action(log))
     }
 
@@ -78,12 +78,12 @@ impl Ingestion {
     /// for earlier records in other partitions (rule 93). A batch with ranks therefore does not wait for
     /// other readers: two of them could each occupy a partition that the other's earlier ranks need. Batches
     /// of one split or one reader never run together.
-    fn pop_runnable(&mut self) -> Option<(Origin, SourceBatch)> {
-        let index = self.queued.iter().position(|(origin, batch)| {
-            let has_turns = has_turns(batch);
+    fn pop_runnable(&mut self) -> Option<(ReplyTo, SourceBatch)> {
+        let index = self.queued.iter().position(|(reply_to, batch)| {
+            let has_ranks = has_ranks(batch);
             self.running.iter().all(|run| {
-                let may_overlap = has_turns || run.has_turns;
-                may_overlap && run.origin != *origin && !run.shares_split(batch)
+                let may_overlap = has_ranks || run.has_ranks;
+                may_overlap && run.reply_to != *reply_to && !run.shares_split(batch)
             })
         })?;
         self.queued.remove(index)
@@ -91,14 +91,14 @@ impl Ingestion {
 }
 
 /// Whether any record of a batch has ranks.
-fn has_turns(batch: &SourceBatch) -> bool {
-    batch.records.iter().any(|record| !record.turns.is_empty())
+fn has_ranks(batch: &SourceBatch) -> bool {
+    batch.records.iter().any(|record| !record.ranks.is_empty())
 }
 
 impl Run {
     /// A batch that begins now. `splits` and `watermarks` are those of its ranges.
     fn new(
-        origin: Origin,
+        reply_to: ReplyTo,
         batch: SourceBatch,
         splits: &[&SplitView],
         watermarks: SmallVec<[Offset; 4]>,
@@ -106,8 +106,8 @@ impl Run {
         // All splits belong to one source, so any of them tells its map and its rules.
         let split = splits.first();
         Run {
-            origin,
-            has_turns: has_turns(&batch),
+            reply_to,
+            has_ranks: has_ranks(&batch),
             batch,
             map: split.map_or(MapId(0), |split| split.map),
             rules: split.map(|split| split.rules.clone()).unwrap_or_default(),
@@ -143,7 +143,7 @@ impl Run {
             }
 
             // A repeat sends no context reads, so later records must not wait for its ranks.
-            skip_turns(&mut self.batch.records[self.next as usize].turns, |_| false, log.env, effects);
+            skip_ranks(&mut self.batch.records[self.next as usize].ranks, |_| false, log.env, effects);
             self.next += 1;
         }
         false
@@ -162,8 +162,8 @@ impl Run {
             (op, _) => op.to_op(),
         };
 
-        let mut request = Request::internal(self.origin, self.map, key, op);
-        request.turns.clone_from(&record.turns);
+        let mut request = Request::internal(self.reply_to, self.map, key, op);
+        request.ranks.clone_from(&record.ranks);
         request.precedence.batch_time_us = record.batch_time_us;
         (request, Issuer::Source(self.next))
     }
@@ -190,15 +190,15 @@ impl Run {
 
 impl WritePath<'_> {
     /// Accepts a batch, unless too many are under way. [`ingest`](Self::ingest) runs it.
-    pub(crate) fn handle_batch(&mut self, origin: Origin, batch: SourceBatch, effects: &mut Vec<Effect>) {
+    pub(crate) fn handle_batch(&mut self, reply_to: ReplyTo, batch: SourceBatch, effects: &mut Vec<Effect>) {
         let Ingestion { running, queued, .. } = &mut self.table.ingestion;
         if let Err(error) = self.log.check_serving() {
-            effects.push(Effect::WorkReply(origin, Err(error)));
+            effects.push(Effect::WorkReply(reply_to, Err(error)));
         } else if running.len() + queued.len() >= MAX_BATCHES {
             let error = Error::overloaded("the partition has too many batches of sources under way");
-            effects.push(Effect::WorkReply(origin, Err(error)));
+            effects.push(Effect::WorkReply(reply_to, Err(error)));
         } else {
-            queued.push_back((origin, batch));
+            queued.push_back((reply_to, batch));
         }
 
         self.begin_batches(effects);
@@ -231,11 +231,11 @@ impl WritePath<'_> {
 
     /// Begins the queued batches that may run, unless they are refused or have a gap.
     fn begin_batches(&mut self, effects: &mut Vec<Effect>) {
-        while let Some((origin, batch)) = self.table.ingestion.pop_runnable() {
+        while let Some((reply_to, batch)) = self.table.ingestion.pop_runnable() {
             let splits = match check_batch(&self.log, self.view, &batch) {
                 Ok(splits) => splits,
                 Err(error) => {
-                    self.reject_batch(origin, Err(error), effects);
+                    self.reject_batch(reply_to, Err(error), effects);
                     continue;
                 }
             };
@@ -249,18 +249,18 @@ impl WritePath<'_> {
             let has_gap =
                 batch.ranges.iter().zip(&watermarks).any(|(range, watermark)| *watermark < range.after);
             if has_gap && !Mutant::IgnoresGaps.is_on() {
-                self.reject_batch(origin, Ok(WorkReply::Source(BatchReply::Gap)), effects);
+                self.reject_batch(reply_to, Ok(WorkReply::Source(BatchReply::Gap)), effects);
                 continue;
             }
 
-            self.table.ingestion.running.push(Run::new(origin, batch, &splits, watermarks));
+            self.table.ingestion.running.push(Run::new(reply_to, batch, &splits, watermarks));
         }
     }
 
     /// Replies to a batch that does not begin. The reply waits for the commit of the entries on
     /// which it may rest.
-    fn reject_batch(&mut self, origin: Origin, answer: Result<WorkReply>, effects: &mut Vec<Effect>) {
-        self.log.head.pending.reply_after_all(PendingReply::Work(origin, Box::new(answer)), effects);
+    fn reject_batch(&mut self, reply_to: ReplyTo, answer: Result<WorkReply>, effects: &mut Vec<Effect>) {
+        self.log.head.uncommitted.reply_after_all(HeldReply::Work(reply_to, Box::new(answer)), effects);
     }
 
     /// Appends the records at the head of a batch's line that have their scores, and only wait for their
@@ -271,10 +271,10 @@ impl WritePath<'_> {
         let mut last_woken = None;
         while let Some(&id) = self.table.ingestion.running[run_index].waiting.front()
             && last_woken != Some(id)
-            && self.table.awaits_turn(id)
+            && self.table.awaits_predecessor(id)
         {
             last_woken = Some(id);
-            self.wake(id, Wake::Turn, effects);
+            self.wake(id, Wake::Predecessor, effects);
             self.wake_ready(effects);
         }
     }
@@ -354,11 +354,11 @@ impl WritePath<'_> {
     /// hold, then go on without them.
     fn skip_rest(&self, run: &mut Run, effects: &mut Vec<Effect>) {
         for record in run.batch.records.iter_mut().skip(run.next as usize) {
-            if record.turns.is_empty() {
+            if record.ranks.is_empty() {
                 continue;
             }
 
-            skip_turns(&mut record.turns, |_| false, self.log.env, effects);
+            skip_ranks(&mut record.ranks, |_| false, self.log.env, effects);
             if let Some(map) = self.view.maps.get(&run.map) {
                 effects.push(Effect::Incident(map.map.clone(), Incident::UnorderedWrite));
             }
@@ -381,7 +381,7 @@ impl WritePath<'_> {
             }
         }
 
-        let reply = PendingReply::Work(run.origin, Box::new(run.reply()));
+        let reply = HeldReply::Work(run.reply_to, Box::new(run.reply()));
         if changes.is_empty() {
             self.log.reply_after_delivery(reply, DELIVERY_WAIT_US, effects);
         } else {

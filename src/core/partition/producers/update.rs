@@ -19,9 +19,9 @@ use crate::{
         },
         messages::{
             effect::Effect,
-            reply::{PendingReply, WorkReply},
+            reply::{HeldReply, WorkReply},
         },
-        request::{Origin, Request},
+        request::{ReplyTo, Request},
         view::View,
         write::{
             WritePath,
@@ -57,7 +57,7 @@ impl Run {
             if Mutant::IgnoresJobPosition.is_on() { None } else { self.position.last_key.as_ref() };
         let next_key =
             self.keys.find(|key| position.is_none_or(|last| ScanCursor::rank(key) > ScanCursor::rank(last)));
-        Ok(next_key.map(|key| Request::internal(self.origin, plan.filter.map(), key, plan.op.clone())))
+        Ok(next_key.map(|key| Request::internal(self.reply_to, plan.filter.map(), key, plan.op.clone())))
     }
 }
 
@@ -65,20 +65,20 @@ impl WritePath<'_> {
     /// Accepts a batch of keys. [`run_updates`](Self::run_updates) runs it.
     pub(crate) fn begin_update(
         &mut self,
-        origin: Origin,
+        reply_to: ReplyTo,
         job: JobId,
         keys: Vec<Key>,
         effects: &mut Vec<Effect>,
     ) {
         if self.table.updates.has_batch(job) {
             let error = Error::unavailable(format!("job {job} has another batch under way"));
-            effects.push(Effect::WorkReply(origin, Err(error)));
+            effects.push(Effect::WorkReply(reply_to, Err(error)));
             return;
         }
 
         let keys = keys.into_iter();
         let position = Positions(&self.log).get(MapId::JOB_POSITIONS, job.0.into());
-        self.table.updates.0.insert(job, Run { origin, keys, position, state: RunState::Ready });
+        self.table.updates.0.insert(job, Run { reply_to, keys, position, state: RunState::Ready });
     }
 
     /// Runs the batches until each has ended or has a row that waits.
@@ -107,7 +107,7 @@ impl WritePath<'_> {
             self.log.append(NewEntry::of(change), effects);
         }
 
-        let reply = PendingReply::Work(run.origin, Box::new(result.map(|()| WorkReply::Done)));
+        let reply = HeldReply::Work(run.reply_to, Box::new(result.map(|()| WorkReply::Done)));
         self.log.reply_after_delivery(reply, DELIVERY_WAIT_US, effects);
     }
 }

@@ -188,7 +188,7 @@ impl WindowStates {
 
     /// Sets the definition of a map or a section, and creates its hidden tables if they do not exist.
     pub(crate) fn define(&mut self, map: MapId, definition: &Arc<Definition>, store: &mut Writer) {
-        store.change_maps(&[map.window_states(), map.marks()], &[]);
+        store.change_maps(&[map.window_states(), map.delivery_watermarks()], &[]);
 
         // A section has the windows of another entity, which may live in another partition. Its events get
         // there through the map's outbox.
@@ -210,7 +210,7 @@ impl WindowStates {
             store.change_maps(&[], &[map.window_states(), map.outbox()]);
         }
         for map in dropped {
-            store.change_maps(&[], &[map.marks()]);
+            store.change_maps(&[], &[map.delivery_watermarks()]);
         }
     }
 

@@ -59,8 +59,8 @@ impl MapView {
     /// row any more. So the texts that quote the old value are removed now.
     pub(crate) fn without_untraceable(&self, before: RowRef<'_>, record: Record) -> Result<Record> {
         let after = RowRef::trusted(before.schema(), record.value())?;
-        let mut origins = self.plans().flat_map(|(_, plan)| plan.origin_columns());
-        let has_lost = origins.any(|column| !before.is_null(column) && before.differs(&after, column));
+        let mut provenance = self.plans().flat_map(|(_, plan)| plan.provenance_columns());
+        let has_lost = provenance.any(|column| !before.is_null(column) && before.differs(&after, column));
         if has_lost { self.without_quotes(before, &record) } else { Ok(record) }
     }
 

@@ -61,8 +61,8 @@ impl MapView {
         };
 
         // During a canary, the versions of both revisions serve the map.
-        let origin = (stable.model_under(entry.binding), entry.model_version);
-        let has_same_model = |binding: &Compiled| (&*binding.model.name, binding.model.version) == origin;
+        let scored_by = (stable.model_under(entry.binding), entry.model_version);
+        let has_same_model = |binding: &Compiled| (&*binding.model.name, binding.model.version) == scored_by;
         if let Some(candidate) = &self.candidate
             && candidate.split.is_some()
             && let Some(canary) = candidate.view.binding_named(&stable.name)

@@ -19,7 +19,7 @@ use std::{cell::OnceCell, ops::RangeInclusive};
 use embergrid_base::row::RowRef;
 use embergrid_definitions::{
     enrich::Section,
-    expr::{Source, StepBudget},
+    expr::{RowInput, StepBudget},
 };
 use embergrid_types::{Key, KeyRef};
 
@@ -165,9 +165,9 @@ impl<'a> Overwrite<'a> {
     }
 
     /// The rows before and after the write, as inputs of expressions.
-    fn sources<'s>(&'s self, steps: &'s StepBudget) -> Option<[Source<'s>; 2]> {
+    fn sources<'s>(&'s self, steps: &'s StepBudget) -> Option<[RowInput<'s>; 2]> {
         let key = KeyRef::from_packed(self.old.key()).ok()?;
-        Some([self.before, self.after].map(|row| Source::row(row, key, steps)))
+        Some([self.before, self.after].map(|row| RowInput::row(row, key, steps)))
     }
 
     /// Whether the old row has a decision of these rules.

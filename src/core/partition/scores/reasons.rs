@@ -8,7 +8,7 @@
 
 use embergrid_api::report::reasons::StoredReasons;
 use embergrid_base::row::{RowRef, Scalar, with_scores};
-use embergrid_definitions::expr::{Source, StepBudget};
+use embergrid_definitions::expr::{RowInput, StepBudget};
 use embergrid_types::{BindingId, KeyRef};
 
 use crate::{
@@ -46,7 +46,7 @@ impl MapView {
 
         let key = KeyRef::from_packed(key).ok()?;
         let steps = StepBudget::for_row();
-        let is_selected = plan.selects(&Source::row(row, key, &steps));
+        let is_selected = plan.selects(&RowInput::row(row, key, &steps));
         is_selected.then_some(binding.revision)
     }
 

@@ -19,7 +19,7 @@ use crate::{
     job::score::Scoring,
     partition::{
         Body, Change, Core, Decided, Effect, Entry, Exchange, Frame, Input, JobBatch, JobWork, Limits,
-        MapView, Op, Origin, Outcome, Part, PutMode, Request, Setup, Ticket, Timing, Ttl, View, WorkReply,
+        MapView, Op, Outcome, Part, PutMode, ReplyTo, Request, Setup, Ticket, Timing, Ttl, View, WorkReply,
     },
     store::Record,
 };
@@ -230,7 +230,7 @@ pub(crate) fn job_batch(
         |(record, score)| scoring.scored(map, &record, [(column, Scalar::F32(score))].into_iter()).unwrap();
     let amendments = rows.into_iter().map(scored).collect();
     JobBatch {
-        origin: Origin { connection: 0, tag: 100 },
+        reply_to: ReplyTo { connection: 0, tag: 100 },
         map: map.clone(),
         work: JobWork::Amend(Arc::new(scoring), amendments),
     }
@@ -301,9 +301,9 @@ pub(crate) fn cards(id: SchemaId) -> Schema {
 }
 
 pub(crate) fn op(tag: u64, map: MapId, key: &str, op: Op) -> Request {
-    let origin = Origin { connection: 0, tag };
+    let reply_to = ReplyTo { connection: 0, tag };
     Request {
-        origin,
+        reply_to,
         id: None,
         acknowledged_below: 0,
         fingerprint: Default::default(),
@@ -312,7 +312,7 @@ pub(crate) fn op(tag: u64, map: MapId, key: &str, op: Op) -> Request {
         op,
         deadline_us: None,
         precedence: Default::default(),
-        turns: Vec::new(),
+        ranks: Vec::new(),
     }
 }
 
@@ -330,12 +330,12 @@ pub(crate) fn line(effect: &Effect) -> String {
             let key = Key::from_packed(task.key.packed()).unwrap();
             format!("score {} {}@{} {key}", task.ticket.nonce, task.binding.name, task.binding.model.version)
         }
-        Effect::Reply { origin, answer } => format!("reply {} {}", origin.tag, answer_line(answer)),
-        Effect::WorkReply(origin, Ok(reply)) => format!("reply {} {}", origin.tag, work_line(reply)),
-        Effect::WorkReply(origin, Err(error)) => {
-            format!("reply {} {}", origin.tag, answer_line(&Err(error.clone())))
+        Effect::Reply { reply_to, answer } => format!("reply {} {}", reply_to.tag, answer_line(answer)),
+        Effect::WorkReply(reply_to, Ok(reply)) => format!("reply {} {}", reply_to.tag, work_line(reply)),
+        Effect::WorkReply(reply_to, Err(error)) => {
+            format!("reply {} {}", reply_to.tag, answer_line(&Err(error.clone())))
         }
-        Effect::Forward { to, request } => format!("forward {} to {to}", request.origin.tag),
+        Effect::Forward { to, request } => format!("forward {} to {to}", request.reply_to.tag),
         Effect::Publish(entry) => format!("publish {}", entry_line(entry)),
         Effect::Send { to, frame } => format!("send {} {}", to.join, body_line(&frame.body)),
         Effect::Exchange { to, message, .. } => format!("tell {to} {}", exchange_line(message)),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use embergrid_api::resource::{Source, rollout::RolloutAction};
+use embergrid_api::resource::{ResourceFile, rollout::RolloutAction};
 use embergrid_base::row::{Builder, Kind, RowRef, Scalar, Writer, with_scores};
 use embergrid_catalog::{ChangeSet, Command};
 use embergrid_definitions::expr::{Scope, Update};
@@ -186,7 +186,7 @@ impl Chain {
 }
 
 fn command(text: &str) -> Command {
-    let source = Source { place: "test".into(), text: format!("format = 1\n{text}") };
+    let source = ResourceFile { place: "test".into(), text: format!("format = 1\n{text}") };
     Command::Apply(ChangeSet::parse(&[source], None).unwrap())
 }
 

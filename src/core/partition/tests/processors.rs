@@ -6,7 +6,7 @@ use embergrid_catalog::{Blob, Command, Invocation, JobChange, JobTask, NewJob, R
 use embergrid_types::{Digest, Epoch, Error, JobId, MapId, SchemaId, Timestamp};
 
 use super::bench::*;
-use crate::partition::{Input, JobBatch, JobWork, Op, Origin, ProcessorOutput, Request, RowEdit, Ticket};
+use crate::partition::{Input, JobBatch, JobWork, Op, ProcessorOutput, ReplyTo, Request, RowEdit, Ticket};
 
 const JOB: JobId = JobId(1);
 const AT: Timestamp = Timestamp(0);
@@ -59,7 +59,7 @@ impl Bench {
     fn update(&mut self) -> Vec<String> {
         let map = self.core.view().maps[&PLAIN].clone();
         let work = JobWork::Update(JOB, vec![key("a"), key("b")]);
-        self.input(Input::Job(JobBatch { origin: Origin::default(), map, work }))
+        self.input(Input::Job(JobBatch { reply_to: ReplyTo::default(), map, work }))
     }
 }
 

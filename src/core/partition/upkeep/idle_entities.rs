@@ -80,8 +80,8 @@ fn is_idle(window_state: &Record, definition: &Definition, now: Timestamp) -> bo
 /// whether committed or not.
 fn admit_drop(log: &mut LogWriter<'_>, map: MapId, window_state: Record) -> Option<Change> {
     let entity = window_state.key();
-    let is_pending = log.head.entities.queue(map, entity).is_some();
-    if is_pending || !committed(&log.state.store, map, entity)?.same(&window_state) {
+    let is_uncommitted = log.head.entities.queue(map, entity).is_some();
+    if is_uncommitted || !committed(&log.state.store, map, entity)?.same(&window_state) {
         return None;
     }
 

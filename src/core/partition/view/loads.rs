@@ -17,7 +17,7 @@ use embergrid_base::{
 };
 use embergrid_definitions::{
     enrich::{Section, SectionKind},
-    expr::{Source, StepBudget},
+    expr::{RowInput, StepBudget},
 };
 use embergrid_types::{Class, Error, Key, WindowKey};
 
@@ -100,7 +100,7 @@ impl MapView {
         let Some(schema) = self.map.schema() else { return Vec::new() };
         let Some(row) = admissible_row(schema, self.map.key_kind, key, row) else { return Vec::new() };
         let steps = StepBudget::for_row();
-        let row = Source::row(row, key.payload(), &steps);
+        let row = RowInput::row(row, key.payload(), &steps);
 
         let mut windows = Vec::new();
         for section in self.ordered_sections() {

@@ -17,7 +17,7 @@ use embergrid_catalog::{Catalog, Connector, DeleteEffect, Map, RunState, Source}
 use embergrid_types::{ConnectorId, Key, MapId, Offset, Result, SplitId};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::store::SourceMark;
+use crate::store::SourceTag;
 
 /// An open split, as partitions know it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -43,7 +43,7 @@ pub(crate) struct SourceRules {
     ///
     /// It is a hash of the source's name and table. Unlike the id, that stays the same if the source is
     /// deleted and applied again.
-    pub(crate) marks_as: Option<u64>,
+    pub(crate) tags_as: Option<u64>,
     /// The indices of the columns that the map's updating sources name in their `set`. A null in one of them
     /// leaves the stored value.
     pub(crate) set_by_others: Vec<usize>,
@@ -102,7 +102,7 @@ impl SourceRules {
         }
 
         if spec.table.is_some() && !map.is_event_map() {
-            rules.marks_as = Some(xxh3_64(format!("{} {}", connector.name, spec.location()).as_bytes()));
+            rules.tags_as = Some(xxh3_64(format!("{} {}", connector.name, spec.location()).as_bytes()));
         }
 
         rules.keeps_absent = map.is_event_map();
@@ -123,8 +123,8 @@ impl SourceRules {
     }
 
     /// The source tag for the rows that are put through a split. `None` if the source does not tag its rows.
-    pub(crate) fn mark(&self, split: SplitId) -> Option<SourceMark> {
-        self.marks_as.map(|source| SourceMark::new(source, split))
+    pub(crate) fn source_tag(&self, split: SplitId) -> Option<SourceTag> {
+        self.tags_as.map(|source| SourceTag::new(source, split))
     }
 }
 

@@ -24,7 +24,7 @@ use crate::{
         request::{Op, Outcome, PutMode, Ttl},
         view::MapView,
     },
-    store::{Parts, Record, SourceMark},
+    store::{Parts, Record, SourceTag},
 };
 
 /// The expiry of a written row, and its source tag. The tag names the source that has put the row, so that a
@@ -32,35 +32,35 @@ use crate::{
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Lifetime {
     /// The row expires after this time to live, counted from its entry. With `None`, it never does.
-    New(Option<Ttl>, Option<SourceMark>),
+    New(Option<Ttl>, Option<SourceTag>),
     /// The row keeps the expiry time that it had. With `None`, it never expires.
-    Kept(Option<Timestamp>, Option<SourceMark>),
+    Kept(Option<Timestamp>, Option<SourceTag>),
 }
 
 impl Lifetime {
     /// The lifetime of a put with this time to live, or else with the map's.
-    pub(super) fn of_put(ttl: Option<Ttl>, mark: Option<SourceMark>, map: &MapView) -> Self {
+    pub(super) fn of_put(ttl: Option<Ttl>, source_tag: Option<SourceTag>, map: &MapView) -> Self {
         let map_ttl = map.map.expiry.ttl_ms.map(|ms| Ttl { ms });
-        Lifetime::New(ttl.or(map_ttl), mark)
+        Lifetime::New(ttl.or(map_ttl), source_tag)
     }
 
     /// The lifetime of an update of this row, which changes neither its expiry time nor its source tag.
     pub(super) fn of_update(old: &Record) -> Self {
-        let mark = if Mutant::UpdateDropsMark.is_on() { None } else { old.source_mark() };
-        Lifetime::Kept(old.expires_at(), mark)
+        let source_tag = if Mutant::UpdateDropsTag.is_on() { None } else { old.source_tag() };
+        Lifetime::Kept(old.expires_at(), source_tag)
     }
 
     /// Gives a row the version, the expiry time and the source tag with which the next entry writes it.
     #[inline]
     pub(super) fn stamp(self, row: &mut Parts<'_>, log: &LogWriter<'_>) {
         match self {
-            Lifetime::New(ttl, mark) => {
+            Lifetime::New(ttl, source_tag) => {
                 row.expires_at = log.expires_at(ttl);
-                row.source_mark = mark;
+                row.source_tag = source_tag;
             }
-            Lifetime::Kept(expires_at, mark) => {
+            Lifetime::Kept(expires_at, source_tag) => {
                 row.expires_at = expires_at;
-                row.source_mark = mark;
+                row.source_tag = source_tag;
             }
         }
         row.row_version = RowVersion(log.next_seq().0);

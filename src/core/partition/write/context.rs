@@ -16,7 +16,7 @@ use embergrid_base::{
     row::{Editor, RowRef, Scalar, enrichment::ContextStatus, with_scores},
 };
 use embergrid_definitions::enrich::{Enricher, Incident, Section};
-use embergrid_types::{Error, SchemaId, Timestamp, Turn};
+use embergrid_types::{BatchRank, Error, SchemaId, Timestamp};
 
 use super::{
     Next, Stage, WritePath,
@@ -26,7 +26,7 @@ use super::{
     wake::Wake,
 };
 use crate::partition::{
-    delivery::turns::skip_turns,
+    delivery::ranks::skip_ranks,
     lookup_memory::MemoryPermit,
     messages::{effect::Effect, exchange::ReadId},
     request::OpId,
@@ -87,7 +87,7 @@ impl WritePath<'_> {
 
         // The write sends no more reads, so later rows of its batch must not wait for the ranks that it has
         // left.
-        skip_turns(&mut op.request.turns, |_| false, self.log.env, effects);
+        skip_ranks(&mut op.request.ranks, |_| false, self.log.env, effects);
         write.is_unordered = reads.is_unordered;
 
         // The wait for context does not count against the deadlines of the scores.
@@ -145,7 +145,7 @@ impl WritePath<'_> {
     pub(crate) fn handle_values(&mut self, read: ReadId, values: Option<&[u8]>, effects: &mut Vec<Effect>) {
         let id = OpId(read.operation);
         if let Some(Parked { op, stage: Stage::Context(write, reads), .. }) = self.table.parked.get_mut(&id)
-            && take_values(write, reads, &mut op.request.turns, read, values)
+            && take_values(write, reads, &mut op.request.ranks, read, values)
         {
             self.wake(id, Wake::Values, effects);
         }
@@ -216,7 +216,7 @@ fn with_zeros(enricher: &Enricher, packed: &[u8]) -> Option<Vec<u8>> {
 fn take_values(
     write: &mut Write,
     reads: &mut Reads,
-    turns: &mut Vec<Turn>,
+    ranks: &mut Vec<BatchRank>,
     id: ReadId,
     values: Option<&[u8]>,
 ) -> bool {
@@ -259,6 +259,6 @@ fn take_values(
 
     // The read has used the row's rank at its window state, so that need not be skipped later.
     let answered = reads.open.remove(index);
-    turns.retain(|turn| !answered.takes(turn));
+    ranks.retain(|batch_rank| !answered.takes(batch_rank));
     !reads.awaits_answer()
 }

@@ -11,7 +11,7 @@
 use embergrid_base::row::{Editor, RowRef, Scalar, enrichment::ContextStatus};
 use embergrid_definitions::{
     enrich::{Enricher, Rewrite, Section},
-    expr::{Source, StepBudget},
+    expr::{RowInput, StepBudget},
 };
 use embergrid_types::{Result, SchemaId, Timestamp};
 use smallvec::SmallVec;
@@ -90,7 +90,7 @@ impl<'a, 'b> Enrichment<'a, 'b> {
             _ => self.begin_context(&mut editor, &rewrite)?,
         };
         let steps = StepBudget::for_row();
-        let written = Source::row(rewrite.new, request.key.payload(), &steps);
+        let written = RowInput::row(rewrite.new, request.key.payload(), &steps);
         let mut open_reads = find_reads(&mut editor, &sections, &rewrite, &written)?;
 
         // A changed label is an event for the windows over that label.
@@ -101,11 +101,11 @@ impl<'a, 'b> Enrichment<'a, 'b> {
 
         // The row itself is an event for other entities only once, when it is created.
         let row = RowRef::trusted(schema, &value)?;
-        let source = Source::row(row, request.key.payload(), &steps);
+        let row_input = RowInput::row(row, request.key.payload(), &steps);
         let mut events = match rewrite.time {
             Some(time) if rewrite.old.is_none() => {
                 let schemas = SchemaId(0)..enricher.progress_of(row).sent;
-                enricher.events(&source, schemas, time, on_failure)?
+                enricher.events(&row_input, schemas, time, on_failure)?
             }
             _ => Vec::new(),
         };
@@ -263,7 +263,7 @@ fn find_reads(
     editor: &mut Editor<'_>,
     sections: &[&Section],
     rewrite: &Rewrite<'_>,
-    row: &Source<'_>,
+    row: &RowInput<'_>,
 ) -> Result<OpenReads> {
     let mut reads = OpenReads::new();
     for section in sections {

@@ -11,7 +11,7 @@ use embergrid_base::{
 };
 use embergrid_definitions::{
     enrich::Incident,
-    expr::{Source, StepBudget},
+    expr::{RowInput, StepBudget},
     rolling::{Event, Plan, Untimely},
 };
 use embergrid_types::Result;
@@ -90,10 +90,10 @@ impl<'a, 'b> Events<'a, 'b> {
         let record = committed(&self.log.state.store, *map, entity_of(key)?.packed());
         let row = RowRef::trusted(&plan.schema, &write.value)?;
         let steps = StepBudget::for_row();
-        let source = Source::row(row, key.payload(), &steps);
+        let row_input = RowInput::row(row, key.payload(), &steps);
         let ready = self.log.head.ready_series(*map);
         let features =
-            plan.features(window_state_in(record.as_ref()), ready, plan.stated_time(row), Some(&source));
+            plan.features(window_state_in(record.as_ref()), ready, plan.stated_time(row), Some(&row_input));
 
         let mut editor = Editor::new(&plan.schema, &write.value)?;
         for (column, value) in features.iter().filter(|(column, _)| refresh.renews(*column)) {
@@ -156,19 +156,23 @@ impl<'a, 'b> Events<'a, 'b> {
 
         // Pack the event: the values that the row contributes to the window state.
         let steps = StepBudget::for_row();
-        let source = Source::row(row, request.key.payload(), &steps);
+        let row_input = RowInput::row(row, request.key.payload(), &steps);
         let on_failure = &mut report_window_error(self.view, op, effects);
-        let event = Record::of(entity.packed(), &plan.event(&source, time, is_replaced, on_failure)?);
+        let event = Record::of(entity.packed(), &plan.event(&row_input, time, is_replaced, on_failure)?);
 
         // The features come from the state before the event, because an event never counts itself.
         let ready = if Mutant::ReadsBeforeBackfill.is_on() { usize::MAX } else { definition.ready };
         let folds_early = op.policy.stores && window_state.0.len() <= MAX_EARLY_FOLD_BYTES;
         let (mut features, after) = if folds_early {
-            let (features, folded) =
-                plan.read_and_fold((window_state, &definition.layout), ready, Event(event.value()), &source);
+            let (features, folded) = plan.read_and_fold(
+                (window_state, &definition.layout),
+                ready,
+                Event(event.value()),
+                &row_input,
+            );
             (features, Some(folded))
         } else {
-            (plan.features(window_state, ready, time, Some(&source)), None)
+            (plan.features(window_state, ready, time, Some(&row_input)), None)
         };
         remove_incomplete(self.log, self.view, plan, time, &mut features);
 

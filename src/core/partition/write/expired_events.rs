@@ -5,9 +5,9 @@
 //! event time among its expired rows. A feature whose window reaches back to the horizon is missing instead.
 //!
 //! The settings of a map cannot tell this time: rows have their own TTLs, and a label may come just before
-//! its row expires. The horizons are rows of a [hidden table](MapId::marks) of the map, and rise in the entry
-//! that expires a row. There is one for each timestamp column that clients write, since windows over any of
-//! them may be added later.
+//! its row expires. The horizons are rows of a [hidden table](MapId::delivery_watermarks) of the map, and
+//! rise in the entry that expires a row. There is one for each timestamp column that clients write, since
+//! windows over any of them may be added later.
 //!
 //! When features of the map's own entity are added, their backfill ends by copying the horizon of the event
 //! time. Their window states lack the events up to that time, but have all that expire afterwards, so the
@@ -76,7 +76,9 @@ impl WritePath<'_> {
 
             // Zero would mean that nothing has expired, so times before 1970 are rounded up too.
             let seconds: Seconds = time_ms.min(latest_ms).max(1).unsigned_abs().div_ceil(1_000);
-            if let Some((change, _)) = positions.raise(map.marks(), column_id(schema, index), &seconds) {
+            if let Some((change, _)) =
+                positions.raise(map.delivery_watermarks(), column_id(schema, index), &seconds)
+            {
                 changes.push(change);
             }
         }
@@ -99,7 +101,7 @@ impl WritePath<'_> {
     pub(crate) fn record_seed_horizon(&self, view: &MapView, first: usize) -> Vec<Change> {
         let Some(plan) = &view.rolling else { return Vec::new() };
         let positions = Positions(&self.log);
-        let table = view.map.id.marks();
+        let table = view.map.id.delivery_watermarks();
         let expired: Seconds = positions.get(table, column_id(&plan.schema, plan.time));
 
         let mut changes = Vec::new();
@@ -137,7 +139,7 @@ impl WritePath<'_> {
 pub(crate) fn newest_expired(log: &LogWriter<'_>, view: &MapView, id: MapId) -> Option<Timestamp> {
     let schema = view.map.schema()?;
     let column = time_column(view, id)?;
-    read_mark(log, view.map.id, column_id(schema, column))
+    read_watermark(log, view.map.id, column_id(schema, column))
 }
 
 /// Removes those of the `features` at `time` that would be too low: they were added to the map later, and
@@ -155,15 +157,15 @@ pub(crate) fn remove_incomplete(
     }
 
     for series in plan.additions() {
-        if let Some(horizon) = read_mark(log, view.map.id, FIRST_SERIES_ID + series.start as u64) {
+        if let Some(horizon) = read_watermark(log, view.map.id, FIRST_SERIES_ID + series.start as u64) {
             features.remove(plan.incomplete_columns(series, time, horizon));
         }
     }
 }
 
 /// The horizon with this id, if it has ever been raised.
-fn read_mark(log: &LogWriter<'_>, map: MapId, id: u64) -> Option<Timestamp> {
-    let seconds: Seconds = Positions(log).get(map.marks(), id);
+fn read_watermark(log: &LogWriter<'_>, map: MapId, id: u64) -> Option<Timestamp> {
+    let seconds: Seconds = Positions(log).get(map.delivery_watermarks(), id);
     if seconds == 0 {
         return None;
     }

@@ -59,7 +59,7 @@ impl WritePath<'_> {
                 Stage::Lock => !table.locks.is_free(op.lock_key()),
                 Stage::Process(_) => op.output.is_none(),
                 Stage::Score(write) => !write.scores.is_complete(),
-                Stage::Order(write) => !self.has_turn(op, write),
+                Stage::Order(write) => !self.may_proceed(op, write),
                 _ => until_us.is_some(),
             };
             assert!(is_blocked, "operation {:?} is parked, and waits for nothing", op.id);

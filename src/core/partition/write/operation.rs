@@ -23,7 +23,7 @@ use crate::{
         draft::Draft,
         lookup_memory::MemoryPermit,
         messages::invocation::ProcessorOutput,
-        request::{Op, OpId, Origin, Request},
+        request::{Op, OpId, ReplyTo, Request},
         scores::{canary::Assignment, kept::KeptScores, overwrite::Overwrite, requests::ScoreSet},
         view::{MapView, View},
     },
@@ -45,7 +45,7 @@ pub(crate) struct Operation {
     /// lock.
     pub(crate) id: Option<OpId>,
     /// The reply addresses of the request's retries, which get the same answer.
-    pub(crate) retries: Vec<Origin>,
+    pub(crate) retries: Vec<ReplyTo>,
     /// A copy of the request's tokens, which order it among the writes of its client. Each is taken out when
     /// it is checked or recorded, so an operation that starts over does not use it twice.
     pub(super) precedence: Precedence,
@@ -90,9 +90,9 @@ impl Operation {
     }
 
     /// Attaches a retry of the request. Returns the reply address of the retry that this one displaces.
-    pub(crate) fn add_retry(&mut self, origin: Origin) -> Option<Origin> {
+    pub(crate) fn add_retry(&mut self, reply_to: ReplyTo) -> Option<ReplyTo> {
         let displaced = if self.retries.len() == MAX_RETRIES { Some(self.retries.remove(0)) } else { None };
-        self.retries.push(origin);
+        self.retries.push(reply_to);
         displaced
     }
 

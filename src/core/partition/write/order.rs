@@ -21,7 +21,7 @@ use crate::partition::request::OpId;
 impl WritePath<'_> {
     #[inline]
     pub(super) fn order(&mut self, op: &Operation, write: Box<Write>) -> Next {
-        if !self.has_turn(op, &write) {
+        if !self.may_proceed(op, &write) {
             return Next::Wait { stage: Stage::Order(write), until_us: None };
         }
 
@@ -31,14 +31,14 @@ impl WritePath<'_> {
             && let Some(id) = op.id
             && let Some(next) = self.log.head.entities.dequeue(op.request.map, event, id)
         {
-            self.table.wake_next(next, Wake::Turn);
+            self.table.wake_next(next, Wake::Predecessor);
         }
         Next::Go(Stage::Assemble(write))
     }
 
     /// Whether the write has no predecessor: no earlier write of its entity or its batch is parked.
     #[inline]
-    pub(super) fn has_turn(&self, op: &Operation, write: &Write) -> bool {
+    pub(super) fn may_proceed(&self, op: &Operation, write: &Write) -> bool {
         let first_event =
             write.event.as_ref().and_then(|event| self.log.head.entities.first(op.request.map, event));
         let is_behind_event = first_event.is_some() && first_event != op.id;
@@ -51,7 +51,7 @@ impl WritePath<'_> {
 
 impl OperationTable {
     /// Whether an operation is parked in the stage `Order`.
-    pub(crate) fn awaits_turn(&self, id: OpId) -> bool {
+    pub(crate) fn awaits_predecessor(&self, id: OpId) -> bool {
         matches!(self.parked.get(&id), Some(Parked { stage: Stage::Order(_), .. }))
     }
 }

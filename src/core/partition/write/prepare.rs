@@ -22,7 +22,7 @@ use super::{
     refresh::{Refresh, keep_missing_on_repeat},
     stored_event::{keep_fixed_columns, mark_corrected},
 };
-use crate::partition::{delivery::turns::skip_turns, messages::effect::Effect};
+use crate::partition::{delivery::ranks::skip_ranks, messages::effect::Effect};
 
 impl WritePath<'_> {
     /// Prepares a row, which then goes on to `Context` if it has any reads, and otherwise to `Compute`.
@@ -43,11 +43,11 @@ impl WritePath<'_> {
 
         // Later rows of the batch wait for this row's rank at each window state that they share with it. It
         // gives up those ranks for which it sends no read (rule 93).
-        let is_needed = |turn: &_| match &prepared {
-            Ok(Some(reads)) => reads.open.iter().any(|read| read.takes(turn)),
+        let is_needed = |batch_rank: &_| match &prepared {
+            Ok(Some(reads)) => reads.open.iter().any(|read| read.takes(batch_rank)),
             Ok(None) | Err(_) => false,
         };
-        skip_turns(&mut op.request.turns, is_needed, self.log.env, effects);
+        skip_ranks(&mut op.request.ranks, is_needed, self.log.env, effects);
 
         Next::Go(match prepared {
             Ok(Some(reads)) => Stage::Context(write, reads),

@@ -22,7 +22,7 @@ use embergrid_definitions::{
     enrich::{Enricher, Incident, Section, SectionEvent},
     rolling::RowId,
 };
-use embergrid_types::{CatalogVersion, Epoch, Generation, Key, SchemaId, Timestamp, Turn, WindowKey};
+use embergrid_types::{BatchRank, CatalogVersion, Epoch, Generation, Key, SchemaId, Timestamp, WindowKey};
 use smallvec::SmallVec;
 
 use super::{
@@ -48,8 +48,8 @@ const MIN_PAUSE_US: u64 = 1_000;
 const MAX_PAUSE_US: u64 = 250_000;
 /// A write waits for the lower ranks of its batch for as long as the map's deadline, within these bounds in
 /// microseconds.
-const MIN_TURN_WAIT_US: u64 = 1_000_000;
-const MAX_TURN_WAIT_US: u64 = 3_000_000;
+const MIN_RANK_WAIT_US: u64 = 1_000_000;
+const MAX_RANK_WAIT_US: u64 = 3_000_000;
 /// The bytes of texts that a lookup may copy without a reservation.
 const SHORT_VALUES_BYTES: usize = 8 << 10;
 /// The longest wait of a write for the memory of longer values, in microseconds.
@@ -97,8 +97,8 @@ impl OpenRead {
     }
 
     /// Whether a rank of the row belongs to the window state that this read goes to.
-    pub(super) fn takes(&self, turn: &Turn) -> bool {
-        turn.window == WindowKey::of(self.section, &self.key)
+    pub(super) fn takes(&self, batch_rank: &BatchRank) -> bool {
+        batch_rank.window == WindowKey::of(self.section, &self.key)
     }
 
     fn only_announces(&self) -> bool {
@@ -171,7 +171,7 @@ impl Reads {
         // The wait for lower ranks leaves half of a request's time for the reads themselves.
         let env = log.env;
         let now_us = env.now.mono_us;
-        let max_wait_us = enricher.deadline_us.clamp(MIN_TURN_WAIT_US, MAX_TURN_WAIT_US);
+        let max_wait_us = enricher.deadline_us.clamp(MIN_RANK_WAIT_US, MAX_RANK_WAIT_US);
         let overdue_us = now_us + max_wait_us.min(time_left_us(op, now_us) / 2);
 
         Some(Box::new(Reads {
@@ -185,7 +185,7 @@ impl Reads {
             at: event_time.unwrap_or(Timestamp(0)),
             ready: enricher.progress.filled,
             until_us: deadline_us(enricher, op, now_us),
-            overdue_us: if op.request.turns.is_empty() { None } else { Some(overdue_us) },
+            overdue_us: if op.request.ranks.is_empty() { None } else { Some(overdue_us) },
         }))
     }
 
@@ -206,7 +206,7 @@ impl Reads {
         // The write gives up its order rather than miss a read.
         if self.overdue_us.is_some_and(|overdue_us| overdue_us <= now_us) {
             self.overdue_us = None;
-            if !request.turns.is_empty() {
+            if !request.ranks.is_empty() {
                 self.is_unordered = true;
                 effects.push(Effect::Incident(write.map.map.clone(), Incident::UnorderedWrite));
             }
@@ -252,9 +252,9 @@ impl Reads {
                 at: self.at,
                 ready: self.ready,
                 row,
-                counts_pending: op.policy.stores,
+                counts_announced: op.policy.stores,
                 announcement,
-                turn: request.turns.iter().copied().find(|turn| open.takes(turn)),
+                batch_rank: request.ranks.iter().copied().find(|batch_rank| open.takes(batch_rank)),
                 is_overdue: self.overdue_us.is_none(),
                 max_bytes: open.max_bytes,
             });

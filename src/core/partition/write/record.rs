@@ -18,7 +18,7 @@
 //! again. They must not bring back an event that has expired or was erased. So an upsert is new enough only
 //! if it is newer than every expired row and, in a snapshot, than the last erasure.
 //!
-//! A row carries a *source tag* ([`SourceMark`]). In a state map, that names the source and the split (the
+//! A row carries a *source tag* ([`SourceTag`]). In a state map, that names the source and the split (the
 //! stream of records) through which the row was put, so that a resync can sweep away the rows that it has not
 //! seen again. In an event map, it holds the upstream position of the row's last change of a label.
 
@@ -54,7 +54,7 @@ use crate::{
             sources::{OnDelete, SourceRules},
         },
     },
-    store::{Record, SourceMark},
+    store::{Record, SourceTag},
 };
 
 /// An operation is either complete, or goes on to a stage.
@@ -92,15 +92,15 @@ impl WritePath<'_> {
         // The remaining records bring no values.
         let map = op.request.map;
         let removes_rows = rules.on_delete == OnDelete::Remove || Mutant::SourceRemovesEvents.is_on();
-        let change = match (&record.op, rules.mark(record.split)) {
+        let change = match (&record.op, rules.source_tag(record.split)) {
             (RecordOp::Remove, _) if !removes_rows => None,
-            (RecordOp::Remove, Some(mark)) if self.is_taken_over(&stored, mark) => None,
+            (RecordOp::Remove, Some(source_tag)) if self.is_taken_over(&stored, source_tag) => None,
             (RecordOp::Remove, _) => Some(Change::Remove { map, old: stored }),
             // The row may have been put again since the sweep found it.
-            (RecordOp::Sweep, Some(mark)) if is_stale(&stored, mark) => {
+            (RecordOp::Sweep, Some(source_tag)) if is_stale(&stored, source_tag) => {
                 Some(Change::Remove { map, old: stored })
             }
-            (RecordOp::Keep, Some(mark)) => keep_row(map, Some(stored), mark),
+            (RecordOp::Keep, Some(source_tag)) => keep_row(map, Some(stored), source_tag),
             _ => None,
         };
         Ok(complete(op, change))
@@ -125,8 +125,8 @@ impl WritePath<'_> {
             check_complete(replacement, view)?;
         }
 
-        let mark = rules.mark(record.split).or_else(|| position_to_store(record, rules, view));
-        self.write_row(op, view, None, row, Lifetime::of_put(None, mark, view))
+        let source_tag = rules.source_tag(record.split).or_else(|| position_to_store(record, rules, view));
+        self.write_row(op, view, None, row, Lifetime::of_put(None, source_tag, view))
     }
 
     /// Whether a replacement creates its row if the map lacks it.
@@ -156,14 +156,14 @@ impl WritePath<'_> {
     ) -> Result<Resolved> {
         check_schema(view, row)?;
         let row = merged(record, rules, row, &stored, view)?;
-        let mark = rules.mark(record.split);
+        let source_tag = rules.source_tag(record.split);
 
         // A resync reads every row again, and most of them are as they were. Those only need the new source
         // tag, to survive the sweep. An event with the same values may still gain something: the time of a
         // label, or the knowledge that a new column is null.
         let is_refresh = record.op.replacement_kind() == Some(ReplacementKind::Refresh);
         if is_refresh && !view.map.is_event_map() && is_unchanged(&row, &stored, view)? {
-            let change = mark.and_then(|mark| keep_row(op.request.map, Some(stored), mark));
+            let change = source_tag.and_then(|source_tag| keep_row(op.request.map, Some(stored), source_tag));
             return Ok(complete(op, change));
         }
 
@@ -171,23 +171,23 @@ impl WritePath<'_> {
         let lifetime = if view.map.is_event_map() {
             updated_lifetime(record, rules, &stored, view)
         } else if is_refresh {
-            Lifetime::Kept(stored.expires_at(), mark)
+            Lifetime::Kept(stored.expires_at(), source_tag)
         } else {
-            Lifetime::of_put(None, mark, view)
+            Lifetime::of_put(None, source_tag, view)
         };
         self.write_row(op, view, Some(stored), &row, lifetime)
     }
 
     /// Whether a row was last put by another source than that of the tag `own`, and that source still exists.
     /// The row is then in that source's table, so a delete in this source's table must not remove it.
-    fn is_taken_over(&self, row: &Record, own: SourceMark) -> bool {
-        let Some(mark) = row.source_mark() else { return false };
-        if mark.shares_source(own) {
+    fn is_taken_over(&self, row: &Record, own: SourceTag) -> bool {
+        let Some(source_tag) = row.source_tag() else { return false };
+        if source_tag.shares_source(own) {
             return false;
         }
 
-        let mut marks = self.view.splits.iter().filter_map(|(id, split)| split.rules.mark(*id));
-        marks.any(|open| open.shares_source(mark))
+        let mut source_tags = self.view.splits.iter().filter_map(|(id, split)| split.rules.source_tag(*id));
+        source_tags.any(|open| open.shares_source(source_tag))
     }
 }
 
@@ -213,19 +213,19 @@ fn complete(op: &Operation, change: Option<Change>) -> Resolved {
 
 /// The position of a record in the upstream log, as a source tag. `None` unless its source changes the labels
 /// of events.
-fn position(record: &SourceRecord, rules: &SourceRules, view: &MapView) -> Option<SourceMark> {
+fn position(record: &SourceRecord, rules: &SourceRules, view: &MapView) -> Option<SourceTag> {
     let position = record.position?;
     if !view.map.is_event_map() || !rules.sets_labels() {
         return None;
     }
-    Some(SourceMark::at_position(rules.id, position))
+    Some(SourceTag::at_position(rules.id, position))
 }
 
 /// The upstream position that a record leaves in its row.
 ///
 /// The row of a snapshot leaves none. A transaction that was open when the snapshot began has earlier
 /// positions, and still follows it.
-fn position_to_store(record: &SourceRecord, rules: &SourceRules, view: &MapView) -> Option<SourceMark> {
+fn position_to_store(record: &SourceRecord, rules: &SourceRules, view: &MapView) -> Option<SourceTag> {
     match record.op.replacement_kind() {
         Some(ReplacementKind::Upsert) => None,
         _ => position(record, rules, view),
@@ -240,7 +240,7 @@ pub(crate) fn is_redelivered(
     stored: &Record,
     view: &MapView,
 ) -> bool {
-    match (position(record, rules, view), stored.source_mark()) {
+    match (position(record, rules, view), stored.source_tag()) {
         (Some(own), Some(stored)) => own.is_earlier_position(stored) && !Mutant::IgnoresLabelPosition.is_on(),
         _ => false,
     }
@@ -290,12 +290,12 @@ fn merged<'a>(
     for column in 0..schema.data_columns() {
         let is_stated = !unchanged.contains(&column) && !absent.contains(&column);
         let is_label = view.enricher.as_ref().is_some_and(|enricher| enricher.labels.contains(column));
-        let follows_origin = is_stated && rules.labels.contains(&column);
+        let follows_upstream = is_stated && rules.labels.contains(&column);
 
         // A null keeps the stored value if the record says nothing about the column, or another writer sets
         // it.
         let null_keeps_stored = if is_label {
-            !follows_origin && is_undated(view, column)
+            !follows_upstream && is_undated(view, column)
         } else {
             unchanged.contains(&column)
                 || rules.set_by_others.contains(&column)
@@ -305,7 +305,7 @@ fn merged<'a>(
             kept.push(column);
         }
 
-        if follows_origin
+        if follows_upstream
             && old.value(column) == Scalar::Bool(true)
             && new.value(column) != Scalar::Bool(true)
             && let Some(label) = BoolLabel::of(schema, &schema.columns()[column].name)

@@ -170,8 +170,8 @@ pub(super) fn keep_fixed_columns(op: &Operation, write: &mut Write, log: &LogWri
     write.value = editor.finish()?.into();
 
     // Like an update, the write does not extend the life of the row.
-    let (Lifetime::New(_, mark) | Lifetime::Kept(_, mark)) = write.lifetime;
-    write.lifetime = Lifetime::Kept(old.expires_at(), mark.or(old.source_mark()));
+    let (Lifetime::New(_, source_tag) | Lifetime::Kept(_, source_tag)) = write.lifetime;
+    write.lifetime = Lifetime::Kept(old.expires_at(), source_tag.or(old.source_tag()));
 
     // Windows keep the values that they have counted, so the reply names the corrected columns that they
     // read.

@@ -40,7 +40,7 @@ pub(crate) enum Wake {
     /// map (rule 80).
     CandidateFailed(Arc<MapView>),
     /// The write's predecessor, the previous write of its entity or its batch, was appended.
-    Turn,
+    Predecessor,
     /// The stage's timer has expired.
     Deadline,
     /// The map, a binding or a model has changed (rule 9).
@@ -79,7 +79,7 @@ impl WritePath<'_> {
                 write.scores = ScoreSet::default();
                 Stage::Score(write)
             }
-            (Stage::Order(write), Wake::Turn) => Stage::Order(write),
+            (Stage::Order(write), Wake::Predecessor) => Stage::Order(write),
             (Stage::Context(write, reads), Wake::Cutover) => {
                 self.restart(&op, write, |write| Stage::Context(write, reads))
             }
@@ -149,7 +149,7 @@ impl WritePath<'_> {
         while let Some((id, wake)) = self.table.ready.pop_front() {
             // A write whose predecessor was appended may itself still wait for its context or its scores. It
             // checks for predecessors when it reaches `Order`.
-            if matches!(wake, Wake::Turn) && !self.table.awaits_turn(id) {
+            if matches!(wake, Wake::Predecessor) && !self.table.awaits_predecessor(id) {
                 continue;
             }
             self.wake(id, wake, effects);

@@ -32,7 +32,7 @@ pub(super) struct StatementState<'a> {
     pub(super) qualifier: Option<&'a str>,
     pub(super) attachments: RefCell<Vec<Attachment>>,
     /// The first call of `predict` that reads no column and has no value yet. Compilation stops at that call.
-    pub(super) pending: RefCell<Option<(CallSite, Prediction)>>,
+    pub(super) unattached: RefCell<Option<(CallSite, Prediction)>>,
 }
 
 impl StatementState<'_> {
@@ -181,7 +181,7 @@ impl Compiler<'_> {
         // The call is a constant whose value is not known yet. The error only unwinds the compiler: `select`
         // discards it, and hands the call to its caller.
         statement.check_prediction_count(1)?;
-        statement.pending.borrow_mut().get_or_insert((site, prediction));
+        statement.unattached.borrow_mut().get_or_insert((site, prediction));
         Err(Error::internal("it has not run yet"))
     }
 

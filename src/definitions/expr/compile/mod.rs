@@ -42,7 +42,7 @@ use super::{
     node::Node,
     parse::{MAX_TOKENS, position},
     record::{Demand, Paths},
-    scope::{Scope, Source},
+    scope::{RowInput, Scope},
     steps::StepBudget,
     time_text::parse_time,
     value::{Type, Value},
@@ -356,7 +356,7 @@ fn folded(node: Node) -> Node {
     }
 
     let steps = StepBudget::new((FOLD_STEPS + FOLD_BYTE_STEPS * bytes) as u64);
-    let empty_row = Source::plain(&[], KeyRef::I64(0), &steps).strict();
+    let empty_row = RowInput::plain(&[], KeyRef::I64(0), &steps).strict();
     let value = match eval(&node, &empty_row) {
         Ok(value) if value.heap_bytes() <= bytes + FOLD_GROWTH => Some(value.into_owned()),
         _ => None,

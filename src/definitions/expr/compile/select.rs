@@ -36,12 +36,12 @@ pub(in crate::expr) fn select(
 ) -> Result<Staged<Select, Prediction>> {
     let qualifier = parsed.qualifier();
     let attachments = RefCell::default();
-    let pending = RefCell::default();
-    let state = StatementState { context, qualifier, attachments, pending };
+    let unattached = RefCell::default();
+    let state = StatementState { context, qualifier, attachments, unattached };
     let compiled = clauses(parsed, scope, &state);
 
     // Such a call has ended the compilation with an error that is not meant for the user.
-    match state.pending.take() {
+    match state.unattached.take() {
         Some((site, prediction)) => Ok(Staged::Needs(site, prediction)),
         None => compiled.map(Staged::Ready),
     }

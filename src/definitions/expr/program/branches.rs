@@ -103,10 +103,11 @@ impl Branches {
 }
 
 impl Edge {
-    /// The edge of the branch at the address `origin` that continues at `address`.
-    fn new(program: &Program, origin: u32, mut address: u32) -> Self {
+    /// The edge of the branch at the address `branch_address` that continues at `address`.
+    fn new(program: &Program, branch_address: u32, mut address: u32) -> Self {
         // The edge must not run on into the code of the program's next expression.
-        let entry = program.entries.partition_point(|(addresses, _)| addresses.end <= origin as usize);
+        let entry =
+            program.entries.partition_point(|(addresses, _)| addresses.end <= branch_address as usize);
         let (addresses, _) = &program.entries[entry];
         let code = &program.code[..addresses.end];
 

@@ -40,7 +40,7 @@ pub use self::{
     lanes::{LaneMask, MAX_LANES},
     machine::{Machine, Output},
 };
-use super::{Expr, Predicate, Source, StepBudget, Value};
+use super::{Expr, Predicate, RowInput, StepBudget, Value};
 
 /// Several compiled expressions over one schema. Each is an *entry*, which can be run on its own. They share
 /// the loads of their columns.
@@ -87,8 +87,8 @@ impl<'a> BatchRow<'a> {
     }
 
     /// The row as the interpreter's functions take it.
-    fn source(&self) -> Source<'a> {
-        Source::row(self.row, self.key, self.steps)
+    fn row_input(&self) -> RowInput<'a> {
+        RowInput::row(self.row, self.key, self.steps)
     }
 }
 

@@ -107,7 +107,7 @@ impl<'a, const LANES: usize> Registers<'a, LANES> {
         let mut marked = 0;
         if program.is_strict {
             for (lane, row) in rows.iter().enumerate() {
-                if row.row.has_marks() {
+                if row.row.has_missing_flags() {
                     marked |= 1 << lane;
                 }
             }

@@ -8,7 +8,7 @@ use crate::expr::{
     cast::Target,
     eval::{Fault, Truth, compared},
     node::Comparison,
-    scope::Source,
+    scope::RowInput,
     value::{Type, Value},
 };
 
@@ -57,38 +57,38 @@ impl Demand {
     pub(in crate::expr) fn convert<'v>(
         self,
         value: Value<'v>,
-        source: &Source<'_>,
+        row_input: &RowInput<'_>,
     ) -> Result<Value<'v>, Fault> {
         match (self, value) {
             (_, Value::Null) => Ok(Value::Null),
 
             (Demand::Text, value @ Value::Str(_)) => Ok(value),
             (Demand::Text, Value::Timestamp(time)) => Ok(Value::Str(time.to_string().into())),
-            (Demand::Text, value) => Target::Str.cast(value, Type::Float, source),
+            (Demand::Text, value) => Target::Str.cast(value, Type::Float, row_input),
 
             (Demand::Bytes, value @ Value::Bytes(_)) => Ok(value),
             (Demand::Bytes, Value::Str(text)) => {
-                source.scan(text.len())?;
+                row_input.scan(text.len())?;
                 Ok(Value::Bytes(text.into_owned().into_bytes().into()))
             }
             (Demand::Bytes, _) => Err(Fault::Cast("bytes")),
 
             // The remaining types read bytes as text. They have no empty value, so an empty text is null, as
             // an empty cell of CSV is.
-            (_, value @ Value::Bytes(_)) => self.convert(Demand::Text.convert(value, source)?, source),
+            (_, value @ Value::Bytes(_)) => self.convert(Demand::Text.convert(value, row_input)?, row_input),
             (_, Value::Str(text)) if text.is_empty() => Ok(Value::Null),
 
-            (Demand::Time, value) => Target::Time(Type::Timestamp).cast(value, Type::Unknown, source),
-            (Demand::Bool, value) => match number(&value, source)? {
+            (Demand::Time, value) => Target::Time(Type::Timestamp).cast(value, Type::Unknown, row_input),
+            (Demand::Bool, value) => match number(&value, row_input)? {
                 Some(Value::Int(bit @ (0 | 1))) => Ok(Value::Bool(bit == 1)),
                 Some(_) => Err(Fault::Cast("a bool")),
-                None => Target::Bool.cast(value, Type::Str, source),
+                None => Target::Bool.cast(value, Type::Str, row_input),
             },
-            (Demand::Number, value) => match number(&value, source)? {
+            (Demand::Number, value) => match number(&value, row_input)? {
                 Some(number) => Ok(number),
                 None => Err(Fault::Cast("a number of 64 bits")),
             },
-            (Demand::Integer, value) => match number(&value, source)? {
+            (Demand::Integer, value) => match number(&value, row_input)? {
                 Some(integer @ Value::Int(_)) => Ok(integer),
                 _ => Err(Fault::Cast("an integer")),
             },
@@ -98,12 +98,12 @@ impl Demand {
 
 /// The canonical form of a number, or of the text of one: an integer if it is whole, and otherwise a float.
 /// `None` for any other value, and for the text of an integer beyond 64 bits.
-fn number(value: &Value<'_>, source: &Source<'_>) -> Result<Option<Value<'static>>, Fault> {
+fn number(value: &Value<'_>, row_input: &RowInput<'_>) -> Result<Option<Value<'static>>, Fault> {
     Ok(match value {
         Value::Int(integer) => Some(Value::Int(*integer)),
         Value::Float(float) => Some(canonical(*float)),
         Value::Str(text) => {
-            source.convert(text)?;
+            row_input.convert(text)?;
             parse_number(text.trim())
         }
         _ => None,
@@ -137,22 +137,22 @@ fn canonical(float: f64) -> Value<'static> {
 pub(in crate::expr) fn for_cast<'v>(
     value: Value<'v>,
     to: Target,
-    source: &Source<'_>,
+    row_input: &RowInput<'_>,
 ) -> Result<Value<'v>, Fault> {
     if to == Target::Str {
-        return Demand::Text.convert(value, source);
+        return Demand::Text.convert(value, row_input);
     }
 
     Ok(match value {
-        Value::Bytes(_) => for_cast(Demand::Text.convert(value, source)?, to, source)?,
+        Value::Bytes(_) => for_cast(Demand::Text.convert(value, row_input)?, to, row_input)?,
         Value::Str(text) if text.is_empty() => Value::Null,
         Value::Str(text) if text.eq_ignore_ascii_case("true") => Value::Bool(true),
         Value::Str(text) if text.eq_ignore_ascii_case("false") => Value::Bool(false),
-        _ => match number(&value, source)? {
+        _ => match number(&value, row_input)? {
             // A cast to a date rounds only a timestamp down to midnight, so milliseconds must become one
             // first.
             Some(millis @ Value::Int(_)) if to == Target::Time(Type::Date) => {
-                Demand::Time.convert(millis, source)?
+                Demand::Time.convert(millis, row_input)?
             }
             Some(number) => number,
             None => value,
@@ -162,19 +162,23 @@ pub(in crate::expr) fn for_cast<'v>(
 
 /// Compares two fields. Neither gives the other a type, so their values decide: they are compared as numbers
 /// if both are, else as times if both are, else as texts.
-pub(in crate::expr) fn compare_fields(op: Comparison, fields: [&Value<'_>; 2], source: &Source<'_>) -> Truth {
+pub(in crate::expr) fn compare_fields(
+    op: Comparison,
+    fields: [&Value<'_>; 2],
+    row_input: &RowInput<'_>,
+) -> Truth {
     let [left, right] = fields;
     if matches!(left, Value::Null) || matches!(right, Value::Null) {
         return Ok(None);
     }
     let compare_as = |demand: Demand| -> Truth {
-        let left = demand.convert(left.borrowed(), source)?;
-        let right = demand.convert(right.borrowed(), source)?;
-        compared(op, &left, &right, source)
+        let left = demand.convert(left.borrowed(), row_input)?;
+        let right = demand.convert(right.borrowed(), row_input)?;
+        compared(op, &left, &right, row_input)
     };
 
-    let left_is_number = is_number(left, source)?;
-    let right_is_number = is_number(right, source)?;
+    let left_is_number = is_number(left, row_input)?;
+    let right_is_number = is_number(right, row_input)?;
     if left_is_number && right_is_number {
         return compare_as(Demand::Number);
     }
@@ -195,14 +199,14 @@ pub(in crate::expr) fn compare_fields(op: Comparison, fields: [&Value<'_>; 2], s
 
     // Texts and bytes are compared as they are, so that bytes need not be valid UTF-8.
     if left.as_bytes().is_some() && right.as_bytes().is_some() {
-        return compared(op, left, right, source);
+        return compared(op, left, right, row_input);
     }
     compare_as(Demand::Text)
 }
 
 /// Whether a value is a number, or a text that is meant as one.
-fn is_number(value: &Value<'_>, source: &Source<'_>) -> Result<bool, Fault> {
-    Ok(number(value, source)?.is_some() && !is_code(value))
+fn is_number(value: &Value<'_>, row_input: &RowInput<'_>) -> Result<bool, Fault> {
+    Ok(number(value, row_input)?.is_some() && !is_code(value))
 }
 
 /// Whether a text is an identifier, although it might parse as a number: `007`, `+49`, `12e4`, `Nan`.

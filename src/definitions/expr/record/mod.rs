@@ -23,7 +23,7 @@ pub(super) use self::{
     path::Paths,
 };
 use super::{
-    Expr, Predicate, Source, StepBudget, Value, compile,
+    Expr, Predicate, RowInput, StepBudget, Value, compile,
     eval::{Fault, eval},
     function::Function,
     node::Node,
@@ -180,8 +180,8 @@ impl RecordExpr {
         arguments: &'v [Argument<'v>],
         steps: &'v StepBudget,
     ) -> Result<Option<Value<'v>>> {
-        let source = Source::record(arguments, steps);
-        match self.expr.admit(&source).and_then(|node| eval(node, &source)) {
+        let row_input = RowInput::record(arguments, steps);
+        match self.expr.admit(&row_input).and_then(|node| eval(node, &row_input)) {
             Ok(value) => Ok(Some(value)),
             Err(Fault::Missing) => Ok(None),
             Err(fault) => Err(fault.explain(self.text())),

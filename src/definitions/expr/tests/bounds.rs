@@ -5,7 +5,7 @@ use embergrid_types::KeyRef;
 
 use super::{row, schema, value};
 use crate::expr::{
-    Expr, MAX_ROW_STEPS, Predicate, Scope, Source, StepBudget, Update, Value, compiled_definition_bytes,
+    Expr, MAX_ROW_STEPS, Predicate, RowInput, Scope, StepBudget, Update, Value, compiled_definition_bytes,
     node::Node, regex,
 };
 
@@ -15,7 +15,7 @@ fn steps(text: &str) -> u64 {
     let bytes = row(&schema);
     let steps = StepBudget::for_row();
     let expr = Expr::parse(text, &Scope::feature(&schema, None)).unwrap();
-    expr.eval(&Source::row(RowRef::new(&schema, &bytes).unwrap(), KeyRef::I64(42), &steps)).unwrap();
+    expr.eval(&RowInput::row(RowRef::new(&schema, &bytes).unwrap(), KeyRef::I64(42), &steps)).unwrap();
     steps.spent()
 }
 
@@ -100,9 +100,9 @@ fn on_long(letters: usize, text: &str) -> String {
     let schema = schema();
     let bytes = long(letters);
     let steps = StepBudget::for_row();
-    let source = Source::row(RowRef::new(&schema, &bytes).unwrap(), KeyRef::I64(42), &steps);
+    let row_input = RowInput::row(RowRef::new(&schema, &bytes).unwrap(), KeyRef::I64(42), &steps);
     let expr = Expr::parse(text, &Scope::feature(&schema, None)).unwrap();
-    match expr.eval(&source) {
+    match expr.eval(&row_input) {
         Ok(value) => value.scalar().to_string(),
         Err(error) => error.to_string(),
     }
@@ -157,7 +157,7 @@ fn a_condition_that_fails_is_not_just_false() {
     let matches = |text: &str| {
         let steps = StepBudget::for_row();
         let predicate = Predicate::parse(text, &Scope::feature(&schema, None)).unwrap();
-        predicate.matches(&Source::row(row, KeyRef::I64(42), &steps))
+        predicate.matches(&RowInput::row(row, KeyRef::I64(42), &steps))
     };
     assert_eq!(matches("name LIKE '%b%' OR name ILIKE '%A'"), Ok(true));
     assert!(matches("LENGTH(name || name) > 0").unwrap_err().message.contains("longer than a row"));

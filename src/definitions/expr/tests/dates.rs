@@ -47,6 +47,9 @@ fn the_current_date_is_that_of_now() {
     let scope = Scope::plain(None).with_now(Some(Timestamp(86_400_005)));
     let expr =
         Expr::parse("current_date - 1 = '1970-01-01' AND current_timestamp - today() = 5", &scope).unwrap();
-    assert_eq!(expr.eval(&Source::plain(&[], KeyRef::I64(1), &StepBudget::for_row())), Ok(Value::Bool(true)));
+    assert_eq!(
+        expr.eval(&RowInput::plain(&[], KeyRef::I64(1), &StepBudget::for_row())),
+        Ok(Value::Bool(true))
+    );
     assert!(value("at < current_date").starts_with("current_date at column 6 would change the result"));
 }

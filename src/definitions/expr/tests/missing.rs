@@ -29,7 +29,7 @@ impl Rule {
         &self,
         values: [Option<i64>; 4],
         missing: &[usize],
-        test: impl Fn(&Predicate, &Source<'_>) -> T,
+        test: impl Fn(&Predicate, &RowInput<'_>) -> T,
     ) -> T {
         let mut row = Editor::new(&self.0, &Builder::new(&self.0).finish().unwrap()).unwrap();
         for (at, value) in values.into_iter().enumerate() {
@@ -38,7 +38,7 @@ impl Rule {
         row.mark(missing.iter().copied());
         let row = row.finish().unwrap();
         let steps = StepBudget::for_row();
-        test(&self.1, &Source::row(RowRef::new(&self.0, &row).unwrap(), KeyRef::I64(0), &steps))
+        test(&self.1, &RowInput::row(RowRef::new(&self.0, &row).unwrap(), KeyRef::I64(0), &steps))
     }
 
     /// Its result while `x` is missing and null, and `y` is missing and has a substitute. None is the

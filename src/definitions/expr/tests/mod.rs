@@ -20,7 +20,7 @@ mod vectors;
 use embergrid_base::row::{Builder, Column, Kind, RowRef, Scalar, Schema, VectorRef, Writer};
 use embergrid_types::{KeyKind, KeyRef, SchemaId, Timestamp};
 
-use super::{Expr, Predicate, Scope, Source, StepBudget, Value};
+use super::{Expr, Predicate, RowInput, Scope, StepBudget, Value};
 
 fn schema() -> Schema {
     Schema::new(
@@ -75,13 +75,13 @@ fn value(text: &str) -> String {
     let schema = schema();
     let bytes = row(&schema);
     let steps = StepBudget::for_row();
-    let source = Source::row(RowRef::new(&schema, &bytes).unwrap(), KeyRef::I64(42), &steps);
+    let row_input = RowInput::row(RowRef::new(&schema, &bytes).unwrap(), KeyRef::I64(42), &steps);
     let expr = match Expr::parse(text, &Scope::feature(&schema, Some(KeyKind::I64))) {
         Ok(expr) => expr,
         Err(error) => return error.to_string(),
     };
     programs::check_row(&schema, &bytes, &expr);
-    match expr.eval(&source) {
+    match expr.eval(&row_input) {
         Ok(value) => value.scalar().to_string(),
         Err(error) => error.to_string(),
     }
@@ -92,7 +92,7 @@ fn plain_maps_have_key_and_this() {
     let value = |text: &str, kind, key| {
         let expr = Expr::parse(text, &Scope::plain(kind)).map_err(|error| error.to_string())?;
         let steps = StepBudget::for_row();
-        let value = expr.eval(&Source::plain(b"hello", key, &steps)).map_err(|error| error.to_string())?;
+        let value = expr.eval(&RowInput::plain(b"hello", key, &steps)).map_err(|error| error.to_string())?;
         Ok(value.scalar().to_string())
     };
     for (text, kind, key, expected) in [
@@ -119,7 +119,7 @@ fn predicates_match_only_what_is_true() {
     let schema = schema();
     let bytes = row(&schema);
     let steps = StepBudget::for_row();
-    let source = Source::row(RowRef::new(&schema, &bytes).unwrap(), KeyRef::I64(42), &steps);
+    let row_input = RowInput::row(RowRef::new(&schema, &bytes).unwrap(), KeyRef::I64(42), &steps);
     let scope = Scope::feature(&schema, Some(KeyKind::I64));
     for (text, expected) in [
         ("small = 7", true),
@@ -130,7 +130,7 @@ fn predicates_match_only_what_is_true() {
         ("NOT (absent = 0 OR 1 / zero > 0)", false),
         ("zero <> 0 AND 1 / zero = 1", false),
     ] {
-        assert_eq!(Predicate::parse(text, &scope).unwrap().matches(&source), Ok(expected), "{text}");
+        assert_eq!(Predicate::parse(text, &scope).unwrap().matches(&row_input), Ok(expected), "{text}");
     }
     assert_eq!(
         Predicate::parse("score", &scope).unwrap_err().to_string(),
@@ -149,12 +149,12 @@ fn a_row_of_another_schema_is_refused() {
     let newer = schema.evolve(SchemaId(2), columns).unwrap();
     let bytes = row(&schema);
     let steps = StepBudget::for_row();
-    let source = Source::row(RowRef::new(&newer, &bytes).unwrap(), KeyRef::I64(42), &steps);
+    let row_input = RowInput::row(RowRef::new(&newer, &bytes).unwrap(), KeyRef::I64(42), &steps);
     let expr = Expr::parse("small", &Scope::feature(&schema, None)).unwrap();
     assert_eq!(
-        expr.eval(&source).unwrap_err().message,
+        expr.eval(&row_input).unwrap_err().message,
         "`small` was parsed for another schema than the row's"
     );
     let expr = Expr::parse("small", &Scope::feature(&newer, None)).unwrap();
-    assert_eq!(expr.eval(&source), Ok(Value::Int(7)));
+    assert_eq!(expr.eval(&row_input), Ok(Value::Int(7)));
 }

@@ -10,10 +10,10 @@ fn evaluate(text: &str, parameters: &Parameters) -> Result<String, String> {
     let schema = schema();
     let bytes = row(&schema);
     let steps = StepBudget::for_row();
-    let source = Source::row(RowRef::new(&schema, &bytes).unwrap(), KeyRef::I64(42), &steps);
+    let row_input = RowInput::row(RowRef::new(&schema, &bytes).unwrap(), KeyRef::I64(42), &steps);
     let scope = Scope::feature(&schema, Some(KeyKind::I64)).with_parameters(parameters);
     let expr = Expr::parse(text, &scope).map_err(|error| error.to_string())?;
-    expr.eval(&source).map(|value| format!("{value:?}")).map_err(|error| error.to_string())
+    expr.eval(&row_input).map(|value| format!("{value:?}")).map_err(|error| error.to_string())
 }
 
 /// The value of `text` with the parameter `x`, which must be the same both ways.

@@ -138,23 +138,23 @@ fn check_values<const LANES: usize>(batch: &Batch, expressions: &[&Expr], is_str
     let budgets = batch.budgets();
     let oracle_budgets = batch.budgets();
     let rows = batch.each(&budgets, BatchRow::new);
-    let sources = batch.each(&oracle_budgets, Source::row);
+    let sources = batch.each(&oracle_budgets, RowInput::row);
     for (rows, sources) in rows.chunks(LANES).zip(sources.chunks(LANES)) {
         let mut machine = Machine::<LANES>::new(&program, rows);
         for (entry, expression) in expressions.iter().enumerate() {
             let output = machine.run(entry, LaneMask::all(rows.len()));
             let mut errors = std::collections::BTreeMap::from_iter(machine.errors(expression));
-            for (lane, source) in sources.iter().enumerate() {
-                let source = if is_strict { source.strict() } else { *source };
+            for (lane, row_input) in sources.iter().enumerate() {
+                let row_input = if is_strict { row_input.strict() } else { *row_input };
                 let expected = expression
-                    .admit(&source)
-                    .and_then(|node| eval(node, &source))
+                    .admit(&row_input)
+                    .and_then(|node| eval(node, &row_input))
                     .map_err(|fault| fault.explain(expression.text()));
                 let found = errors.remove(&lane).map_or_else(|| Ok(machine.take(output, lane)), Err);
                 assert_eq!(
                     format!("{found:?}"),
                     format!("{expected:?}"),
-                    "{} on {source:?}",
+                    "{} on {row_input:?}",
                     expression.text()
                 );
             }
@@ -210,12 +210,12 @@ proptest! {
         let program = Program::of_rules(&batch.schema, &rules);
         let budgets = batch.budgets();
         let oracle_budgets = batch.budgets();
-        for (row, source) in batch.each(&budgets, BatchRow::new).chunks(1).zip(batch.each(&oracle_budgets, Source::row)) {
-            let first = rules.iter().map(|rule| rule.test_rule(&source)).enumerate().find(|(_, truth)| *truth != Some(false));
+        for (row, row_input) in batch.each(&budgets, BatchRow::new).chunks(1).zip(batch.each(&oracle_budgets, RowInput::row)) {
+            let first = rules.iter().map(|rule| rule.test_rule(&row_input)).enumerate().find(|(_, truth)| *truth != Some(false));
             let expected = first.map_or(2 * rules.len(), |(at, truth)| 2 * at + usize::from(truth.is_none()));
             let mut machine = Machine::<1>::new(&program, row);
             let output = machine.run(0, LaneMask::all(1));
-            prop_assert_eq!(machine.scalar(output, 0), Scalar::I64(expected as i64), "{:?} on {:?}", rules, source);
+            prop_assert_eq!(machine.scalar(output, 0), Scalar::I64(expected as i64), "{:?} on {:?}", rules, row_input);
         }
         prop_assert!(budgets.iter().map(StepBudget::spent).eq(oracle_budgets.iter().map(StepBudget::spent)));
     }

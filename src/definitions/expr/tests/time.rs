@@ -32,7 +32,7 @@ fn now_is_an_argument() {
     let expr = Expr::parse("NOW() - INTERVAL '2 seconds'", &scope).unwrap();
     let steps = StepBudget::for_row();
     assert_eq!(
-        expr.eval(&Source::plain(&[], KeyRef::I64(1), &steps)),
+        expr.eval(&RowInput::plain(&[], KeyRef::I64(1), &steps)),
         Ok(Value::Timestamp(Timestamp(3_000)))
     );
     assert!(value("at < now()").starts_with("now() at column 6 would change the result"));

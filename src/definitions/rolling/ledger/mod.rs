@@ -37,7 +37,7 @@ pub(super) use self::read::read;
 use super::{
     event::LabelChange,
     layout::{Series, SeriesKind},
-    origin::{Tag, unless_erased},
+    provenance::{Tag, unless_erased},
     timeline::{Timeline, push_section, take_section},
 };
 

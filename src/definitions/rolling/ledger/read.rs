@@ -9,7 +9,7 @@ use embergrid_base::row::{Scalar, rolling_file::Aggregate};
 
 use super::{Ledger, entries::OPEN, moments::Moments, partial::Partial, tiles};
 use crate::{
-    expr::Source,
+    expr::RowInput,
     rolling::{
         Features,
         layout::SeriesKind,
@@ -28,7 +28,7 @@ pub(in crate::rolling) fn read<'a>(
     series: &SeriesPlan,
     timeline: &Timeline<'a>,
     time: i64,
-    row: Option<&Source<'_>>,
+    row: Option<&RowInput<'_>>,
     out: &mut Features<'a>,
 ) -> bool {
     let ledger = Ledger::unpack(timeline.bytes);

@@ -8,7 +8,7 @@ use proptest::prelude::*;
 
 use super::{MIN_CLOSED, MIN_ENTRIES};
 use crate::{
-    expr::{Source, StepBudget},
+    expr::{RowInput, StepBudget},
     rolling::{
         Event, LabelChange, Plan, WindowState,
         tests::{Entity, HOUR},
@@ -34,11 +34,11 @@ impl Shop {
         Shop { aggregates, plan, state: Vec::new(), labels: Vec::new() }
     }
 
-    fn with_row<T>(&self, x: f64, with: impl FnOnce(&Source<'_>) -> T) -> T {
+    fn with_row<T>(&self, x: f64, with: impl FnOnce(&RowInput<'_>) -> T) -> T {
         let mut row = Builder::new(&self.plan.schema);
         row.set_named("x", Scalar::F64(x)).unwrap();
         let row = row.finish_partial().unwrap();
-        with(&Source::row(
+        with(&RowInput::row(
             RowRef::new(&self.plan.schema, &row).unwrap(),
             KeyRef::I64(0),
             &StepBudget::for_row(),

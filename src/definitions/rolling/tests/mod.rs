@@ -10,7 +10,7 @@ use embergrid_types::{KeyRef, Result, Timestamp};
 use proptest::prelude::*;
 
 use super::{Event, Plan, WindowState, set, with_features};
-use crate::expr::{Source, StepBudget};
+use crate::expr::{RowInput, StepBudget};
 
 pub(super) const HOUR: i64 = 3_600_000;
 const AGGREGATES: [&str; 10] =
@@ -60,11 +60,11 @@ impl Entity {
         compile(&format!("{head}features = [{features}]")).unwrap()
     }
 
-    fn with_row<T>(&self, x: Option<f64>, with: impl FnOnce(&Source<'_>) -> T) -> T {
+    fn with_row<T>(&self, x: Option<f64>, with: impl FnOnce(&RowInput<'_>) -> T) -> T {
         let mut row = Builder::new(&self.plan.schema);
         row.set(2, x.map_or(Scalar::Null, Scalar::F64)).unwrap();
         let row = row.finish_partial().unwrap();
-        with(&Source::row(
+        with(&RowInput::row(
             RowRef::new(&self.plan.schema, &row).unwrap(),
             KeyRef::I64(0),
             &StepBudget::for_row(),

@@ -129,11 +129,11 @@ pub(crate) fn one_hot(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered>
 
     let indices = call.terms(builder, 0)?;
     let indices = builder.truncate(&indices, 0..depth as i64)?;
-    let mut marks = builder.one_hot(&indices, depth)?;
+    let mut encoded = builder.one_hot(&indices, depth)?;
     if values != [Term::Constant(0.0), Term::Constant(1.0)] {
-        marks = builder.math(Precision::holding(&values)).select(&marks, &values[1..], &values[..1])?;
+        encoded = builder.math(Precision::holding(&values)).select(&encoded, &values[1..], &values[..1])?;
     }
 
     let batch = call.input(0)?.batch_at(|old| old + usize::from(at <= old));
-    Some(Lowered::new(batch, [transposed(&marks, call.shape()[at + 1..].iter().product(), depth)]))
+    Some(Lowered::new(batch, [transposed(&encoded, call.shape()[at + 1..].iter().product(), depth)]))
 }

@@ -277,10 +277,10 @@ mod tests {
         let y = sample.node("Conv", &[twice, wide]);
         sample.output(y);
         fuse(&mut sample.graph);
-        let marks = |node: &Node| MADE.map(|name| node.attributes.contains_key(name));
-        let marks: Vec<_> = sample.graph.nodes.iter().map(marks).collect();
+        let flags = |node: &Node| MADE.map(|name| node.attributes.contains_key(name));
+        let flags: Vec<_> = sample.graph.nodes.iter().map(flags).collect();
         let [is_first, is_second] = [[false, true, true, false, true], [false, false, true, true, false]];
-        assert_eq!(marks, [is_first, is_second, [false; 5]]);
+        assert_eq!(flags, [is_first, is_second, [false; 5]]);
     }
 
     #[test]

@@ -95,10 +95,10 @@ fn gemm(graph: &mut Graph, index: usize, factors: &mut Factors) {
         return;
     }
 
-    let turn = flag("transB");
+    let is_transposed = flag("transB");
     let alpha = factor("alpha");
     let beta = factor("beta");
-    let columns = weights.shape[usize::from(!turn)];
+    let columns = weights.shape[usize::from(!is_transposed)];
     let bias = match node.inputs.get(2).copied().flatten() {
         None => None,
         Some(bias) => match graph.constant(bias).and_then(|bias| row(bias, columns)) {
@@ -108,14 +108,14 @@ fn gemm(graph: &mut Graph, index: usize, factors: &mut Factors) {
     };
 
     let name = node.name.clone();
-    let weights = match factors.get(&(id, turn, alpha.to_bits())) {
+    let weights = match factors.get(&(id, is_transposed, alpha.to_bits())) {
         Some(made) => *made,
-        None if !turn && alpha == 1.0 => id,
+        None if !is_transposed && alpha == 1.0 => id,
         None if budget::hold(weights.view().bytes()).is_err() => return,
         None => {
-            let made = if turn { scaled(&turned(weights), alpha) } else { scaled(weights, alpha) };
+            let made = if is_transposed { scaled(&turned(weights), alpha) } else { scaled(weights, alpha) };
             let made = graph.add_constant(format!("{name}/weights"), made);
-            factors.insert((id, turn, alpha.to_bits()), made);
+            factors.insert((id, is_transposed, alpha.to_bits()), made);
             made
         }
     };

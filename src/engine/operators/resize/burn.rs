@@ -5,7 +5,7 @@
 //! the engine's native kernel: by `None` at load time, or by [`Fault::Unsupported`] if they depend on the
 //! shapes.
 
-use super::{Coordinates, Filter, Mode, Source, resize};
+use super::{Coordinates, Filter, Mode, SizeInput, resize};
 use crate::{
     device::{Fault, Layer},
     operators::{
@@ -18,7 +18,7 @@ use crate::{
 
 pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Built {
     let resize = resize(spec)?;
-    let sizes = Source::new(spec)?;
+    let sizes = SizeInput::new(spec)?;
 
     let is_supported = match resize.mode {
         // A selection cannot produce the extrapolation value for coordinates that leave the input.

@@ -110,7 +110,7 @@ fn resize(spec: &Spec<'_>) -> Result<Resize, Refusal> {
 
 pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let resize = resize(spec)?;
-    let sizes = Source::new(spec)?;
+    let sizes = SizeInput::new(spec)?;
     Ok(Kernel::host(move |args| {
         let view = args.view(0)?;
         let sizes = sizes.read(args)?;
@@ -123,7 +123,7 @@ pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
 }
 
 /// The source of the output size, which depends on the opset.
-enum Source {
+enum SizeInput {
     /// The scales are attributes.
     Fixed(Vec<f32>),
     /// The scales are the input with this index.
@@ -132,22 +132,22 @@ enum Source {
     Inputs,
 }
 
-impl Source {
-    fn new(spec: &Spec<'_>) -> Result<Source, Refusal> {
+impl SizeInput {
+    fn new(spec: &Spec<'_>) -> Result<SizeInput, Refusal> {
         Ok(match (spec.op().name.as_str(), spec.version()) {
             ("Upsample", ..7) => {
                 let scale = |name| match spec.float(name, 0.0) {
                     Ok(scale) if scale > 0.0 => Ok(scale),
                     _ => Err(Refusal::invalid(format!("expected a positive `{name}`"))),
                 };
-                Source::Fixed(vec![1.0, 1.0, scale("height_scale")?, scale("width_scale")?])
+                SizeInput::Fixed(vec![1.0, 1.0, scale("height_scale")?, scale("width_scale")?])
             }
             ("Upsample", ..9) => match spec.floats("scales")? {
-                Some(scales) => Source::Fixed(scales.to_vec()),
+                Some(scales) => SizeInput::Fixed(scales.to_vec()),
                 None => return Err(Refusal::invalid("attribute `scales` is missing")),
             },
-            ("Upsample", _) | (_, ..11) => Source::Scales(1),
-            _ => Source::Inputs,
+            ("Upsample", _) | (_, ..11) => SizeInput::Scales(1),
+            _ => SizeInput::Inputs,
         })
     }
 
@@ -161,9 +161,9 @@ impl Source {
             |input: usize| -> Result<bool, Reason> { Ok(args.has(input) && !args.view(input)?.is_empty()) };
 
         Ok(match self {
-            Source::Fixed(scales) => Sizes::Scales(scales.clone()),
-            Source::Scales(input) => Sizes::Scales(scales(*input)?),
-            Source::Inputs => {
+            SizeInput::Fixed(scales) => Sizes::Scales(scales.clone()),
+            SizeInput::Scales(input) => Sizes::Scales(scales(*input)?),
+            SizeInput::Inputs => {
                 let region = if given(1)? { Some(to_f64(args.view(1)?)?) } else { None };
                 match (given(2)?, given(3)?) {
                     (true, false) => Sizes::Scales(scales(2)?),

@@ -144,7 +144,7 @@ fn between<'t>(text: &'t str, separator: &Longest, least: usize) -> Result<Vec<&
 }
 
 /// The markers before and after a text's tokens if `mark` is set.
-const MARKS: [&str; 2] = ["\u{2}", "\u{3}"];
+const DELIMITERS: [&str; 2] = ["\u{2}", "\u{3}"];
 
 pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let tokens = tokens(spec)?;
@@ -176,8 +176,8 @@ pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let mut rows = divided(strings(view)?, |text| tokens.of(text, least))?;
         if marked && rows.iter().any(|row| !row.is_empty()) {
             for row in &mut rows {
-                row.insert(0, MARKS[0]);
-                row.push(MARKS[1]);
+                row.insert(0, DELIMITERS[0]);
+                row.push(DELIMITERS[1]);
             }
         }
 

@@ -41,7 +41,7 @@ pub(crate) struct TestPage {
 
 /// The source of a row's error.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum Source {
+pub(crate) enum FailedStep {
     /// The condition or the label, whose error ends the backtest.
     Selection,
     Baseline,
@@ -56,7 +56,7 @@ pub(crate) struct Page {
     /// The scores of the rows with a label.
     pub(crate) points: Vec<Point>,
     /// One error of each source, with its row.
-    pub(crate) errors: BTreeMap<Source, (RowVersion, Error)>,
+    pub(crate) errors: BTreeMap<FailedStep, (RowVersion, Error)>,
     /// The page's last key; none if the partition has no more rows.
     pub(crate) position: Option<Key>,
 }
@@ -133,14 +133,14 @@ impl Page {
             match (row.row_version(), backtest.select(row, &mut self.summary)) {
                 (_, Ok(case)) => cases.extend(case),
                 (_, Err(error)) if error.is_transient() => return Err(error),
-                (version, Err(error)) => drop(self.errors.insert(Source::Selection, (version, error))),
+                (version, Err(error)) => drop(self.errors.insert(FailedStep::Selection, (version, error))),
             }
         }
 
         compare(models, pairing, &cases, &mut self.summary, |case, results| {
             let (source, error) = match results {
-                [Err(error), _] => (Source::Baseline, error),
-                [_, Err(error)] => (Source::Candidate, error),
+                [Err(error), _] => (FailedStep::Baseline, error),
+                [_, Err(error)] => (FailedStep::Candidate, error),
                 _ => return self.points.extend(backtest.point(case, results)),
             };
             self.errors.entry(source).or_insert_with(|| (case.record.row_version(), error.clone()));

@@ -93,7 +93,7 @@ pub struct Deployed {
 #[derive(Debug, Default)]
 pub(super) struct Deploys {
     /// One deploy through this node at a time.
-    pub(super) turn: tokio::sync::Mutex<()>,
+    pub(super) exclusive: tokio::sync::Mutex<()>,
     /// Serializes model loads, which slow down other work. The holder waits for nothing else, in particular
     /// not for another node.
     loading: tokio::sync::Mutex<()>,
@@ -116,7 +116,7 @@ impl Grid {
     /// user.
     pub async fn deploy(&self, package: Package, by: Option<UserId>) -> Result<Deployed> {
         let deploys = &self.inner.deploys;
-        let _one_at_a_time = deploys.turn.lock().await;
+        let _one_at_a_time = deploys.exclusive.lock().await;
         let deploy = DeployId {
             node: self.me(),
             incarnation: self.inner.control.started().incarnation,

@@ -34,7 +34,7 @@ struct Scanned {
     /// The rows for the model, if there is one.
     sample: Option<RowSample>,
     /// The node-wide lock that allows one sample at a time.
-    turn: OwnedMutexGuard<()>,
+    scan_guard: OwnedMutexGuard<()>,
 }
 
 impl Grid {
@@ -46,7 +46,7 @@ impl Grid {
     pub async fn stored_drift(&self, subject: &DriftSubject, pages: Pages) -> Result<DriftReport> {
         let (baseline, warnings) = subject.optional_baseline(&self.inner.shared.models)?;
         let binding = if baseline.is_some() { subject.binding.clone() } else { None };
-        let Scanned { shares, sample, turn } = self.scan_for_drift(subject, binding, pages).await?;
+        let Scanned { shares, sample, scan_guard } = self.scan_for_drift(subject, binding, pages).await?;
         let mut observed = Observed { shares, ..Observed::default() };
         let (Some(baseline), Some(sample)) = (baseline, sample) else {
             return Ok(subject.report(None, &observed, warnings));
@@ -59,7 +59,7 @@ impl Grid {
             observed.variables.summary = baseline.summarize(observations, weight);
             Ok(subject.report(Some(&baseline), &observed, warnings))
         };
-        self.score_sample(sample, turn, compare).await
+        self.score_sample(sample, scan_guard, compare).await
     }
 
     /// Makes stored rows the reference of a binding: of its outcomes, rules and labels, and of its present
@@ -71,7 +71,8 @@ impl Grid {
     pub async fn set_drift_reference(&self, subject: &DriftSubject, pages: Pages) -> Result<DriftReference> {
         let needs_model = subject.binding.is_some() || subject.is_candidate;
         let plan = if needs_model { Some(self.reference_plan(subject)?) } else { None };
-        let Scanned { shares, sample, turn } = self.scan_for_drift(subject, plan.clone(), pages).await?;
+        let Scanned { shares, sample, scan_guard } =
+            self.scan_for_drift(subject, plan.clone(), pages).await?;
 
         let mut rows = shares.present.rows();
         let mut histograms = None;
@@ -82,7 +83,7 @@ impl Grid {
             let fit = move |scored: Scored| {
                 scored.background.map(|_| Reference::fit(&plan, &scored.observations, None))
             };
-            let fitted = self.score_sample(sample, turn, fit).await?;
+            let fitted = self.score_sample(sample, scan_guard, fit).await?;
             rows = fitted.rows as u64;
             histograms =
                 Some(VersionReference { model, version, blob: self.store_reference(&fitted).await? });
@@ -127,12 +128,12 @@ impl Grid {
     async fn score_sample<T: Send + 'static>(
         &self,
         sample: RowSample,
-        turn: OwnedMutexGuard<()>,
+        scan_guard: OwnedMutexGuard<()>,
         evaluate: impl FnOnce(Scored) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let shared = self.inner.shared.clone();
         let work = move || {
-            let _turn = turn;
+            let _scan_guard = scan_guard;
             evaluate(sample.score(&shared)?)
         };
         try_blocking("failed to score the rows", work).await
@@ -146,7 +147,7 @@ impl Grid {
         binding: Option<Arc<Compiled>>,
         mut pages: Pages,
     ) -> Result<Scanned> {
-        let turn = self.inner.sampling.clone().lock_owned().await;
+        let scan_guard = self.inner.sampling.clone().lock_owned().await;
         let mut sample =
             binding.map(|binding| RowSample::new(&self.inner.shared, binding, subject.schema.clone()));
         let mut shares = StoredShares::new(&subject.shares);
@@ -154,7 +155,7 @@ impl Grid {
         while let Some(page) = pages.try_next().await? {
             add_page(page, subject, &mut shares, &mut sample)?;
         }
-        Ok(Scanned { shares: shares.counts(), sample, turn })
+        Ok(Scanned { shares: shares.counts(), sample, scan_guard })
     }
 }
 

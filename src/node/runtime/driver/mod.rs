@@ -246,17 +246,17 @@ impl Driver {
 
     fn perform(&mut self, shared: &Arc<Shared>, now: Now, effect: Effect) {
         match effect {
-            Effect::Reply { origin, mut answer } => {
+            Effect::Reply { reply_to, mut answer } => {
                 if let Err(error) = &mut answer {
                     name_largest_owners(shared, error);
                 }
-                self.deliveries.push(&shared.connections, origin, answer)
+                self.deliveries.push(&shared.connections, reply_to, answer)
             }
-            Effect::WorkReply(origin, mut reply) => {
+            Effect::WorkReply(reply_to, mut reply) => {
                 if let Err(error) = &mut reply {
                     name_largest_owners(shared, error);
                 }
-                shared.connections.work.answer(origin, reply)
+                shared.connections.work.answer(reply_to, reply)
             }
             Effect::Score(partition, task) => self.queue_score(shared, now, partition, task),
             Effect::Invoke(partition, task) => self.invocations.push(partition, task),

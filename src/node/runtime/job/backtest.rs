@@ -24,7 +24,7 @@ use super::{
 };
 use crate::runtime::{
     Grid,
-    comparison::{Source, TestPage, compile_backtest},
+    comparison::{FailedStep, TestPage, compile_backtest},
 };
 
 const NOT_KEPT: &str = "the error is not kept, and its row or the binding has changed, or the map has had an \
@@ -35,7 +35,7 @@ const NOT_KEPT: &str = "the error is not kept, and its row or the binding has ch
 #[derive(Serialize, Deserialize)]
 struct Stored {
     report: Result<Comparison>,
-    failed_rows: BTreeMap<Source, (PartitionId, RowVersion)>,
+    failed_rows: BTreeMap<FailedStep, (PartitionId, RowVersion)>,
 }
 
 /// Returns the report of the home partition, which comes last and ends the job.
@@ -83,7 +83,7 @@ async fn test(
     let job = pass.job.id;
     while grid.is_here(home) {
         let from = sum.lock().position(partition);
-        if sum.lock().failed_rows.contains_key(&Source::Selection) {
+        if sum.lock().failed_rows.contains_key(&FailedStep::Selection) {
             return Err(Error::invalid("the condition or the label has failed on a row").hint(NOT_KEPT));
         }
         if from.is_finished {
@@ -134,9 +134,9 @@ impl Grid {
                 continue;
             };
             match (source, &mut report) {
-                (Source::Selection, _) => return Err(error),
-                (Source::Baseline, Ok(report)) => report.baseline.error = Some(error.message.into()),
-                (Source::Candidate, Ok(report)) => report.candidate.error = Some(error.message.into()),
+                (FailedStep::Selection, _) => return Err(error),
+                (FailedStep::Baseline, Ok(report)) => report.baseline.error = Some(error.message.into()),
+                (FailedStep::Candidate, Ok(report)) => report.candidate.error = Some(error.message.into()),
                 (_, Err(_)) => break,
             }
         }

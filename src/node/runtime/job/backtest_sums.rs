@@ -12,7 +12,7 @@ use embergrid_core::comparison::{Sample, Summary};
 use embergrid_types::{JobId, Key, PartitionId, RowVersion};
 use parking_lot::Mutex;
 
-use crate::runtime::comparison::{Page, Source};
+use crate::runtime::comparison::{FailedStep, Page};
 
 /// The sums of unfinished backtests.
 #[derive(Default)]
@@ -23,7 +23,7 @@ pub(super) struct BacktestSums(Mutex<BTreeMap<JobId, Arc<Mutex<Sum>>>>);
 pub(super) struct Sum {
     pub(super) summary: Summary,
     pub(super) sample: Sample,
-    pub(super) failed_rows: BTreeMap<Source, (PartitionId, RowVersion)>,
+    pub(super) failed_rows: BTreeMap<FailedStep, (PartitionId, RowVersion)>,
     positions: BTreeMap<PartitionId, Position>,
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use embergrid_catalog::{Command, Job, JobChange, JobPart};
 use embergrid_core::{
     binding::{Compiled, Scores},
-    job::{EventPage, EventQuery, Host, Pass, Pending, WantedRow},
+    job::{EventPage, EventQuery, Host, HostFuture, Pass, WantedRow},
     partition::{Barrier, JobWork, MapView, WorkReply},
     store::{Reader, Record},
 };
@@ -58,7 +58,7 @@ impl Host for NodeHost {
         self.grid.inner.shared.now()
     }
 
-    fn sleep(&self, backoff: &mut Backoff) -> Pending<'_, ()> {
+    fn sleep(&self, backoff: &mut Backoff) -> HostFuture<'_, ()> {
         tokio::time::sleep(backoff.next_delay(fastrand::u64(..))).map(Ok).boxed()
     }
 
@@ -66,19 +66,19 @@ impl Host for NodeHost {
         self.grid.inner.shared.tenure(partition)
     }
 
-    fn submit(&self, partition: PartitionId, map: Arc<MapView>, work: JobWork) -> Pending<'_, WorkReply> {
+    fn submit(&self, partition: PartitionId, map: Arc<MapView>, work: JobWork) -> HostFuture<'_, WorkReply> {
         self.grid.inner.shared.submit_work(partition, map, work).boxed()
     }
 
-    fn barrier(&self, partition: PartitionId, map: MapId, barrier: Barrier) -> Pending<'_, WorkReply> {
+    fn barrier(&self, partition: PartitionId, map: MapId, barrier: Barrier) -> HostFuture<'_, WorkReply> {
         remote::ask(&self.grid, partition, (map, barrier)).boxed()
     }
 
-    fn pull_events(&self, partition: PartitionId, query: EventQuery) -> Pending<'_, EventPage> {
+    fn pull_events(&self, partition: PartitionId, query: EventQuery) -> HostFuture<'_, EventPage> {
         remote::ask(&self.grid, partition, query).boxed()
     }
 
-    fn read_rows<'a>(&'a self, keys: &'a [WantedRow]) -> Pending<'a, Vec<Option<Record>>> {
+    fn read_rows<'a>(&'a self, keys: &'a [WantedRow]) -> HostFuture<'a, Vec<Option<Record>>> {
         remote::read_rows(&self.grid, keys).boxed()
     }
 
@@ -105,11 +105,11 @@ impl Host for NodeHost {
         Ok(results)
     }
 
-    fn backtest<'a>(&'a self, pass: &'a Pass, home: PartitionId) -> Pending<'a, JobPart> {
+    fn backtest<'a>(&'a self, pass: &'a Pass, home: PartitionId) -> HostFuture<'a, JobPart> {
         backtest::run(&self.grid, pass, home, &self.sums).boxed()
     }
 
-    fn has_purged(&self, purge: CatalogVersion) -> Pending<'_, bool> {
+    fn has_purged(&self, purge: CatalogVersion) -> HostFuture<'_, bool> {
         Box::pin(async move {
             let holdups = self.grid.purge_holdups(purge).await;
             match holdups.iter().find(|holdup| holdup.cause != PurgeCause::Working) {
@@ -131,7 +131,7 @@ impl Host for NodeHost {
         finished.push(part);
     }
 
-    fn report_stall(&self, error: &Error) -> Pending<'_, ()> {
+    fn report_stall(&self, error: &Error) -> HostFuture<'_, ()> {
         self.warn("a job makes no progress; `embergrid job show` has the reason");
         self.grid.change_job(self.job.id, JobChange::Stall(error.to_string())).boxed()
     }

@@ -34,7 +34,7 @@ impl Grid {
             check_alias(alias)?;
         }
 
-        let _one_at_a_time = self.inner.deploys.turn.lock().await;
+        let _one_at_a_time = self.inner.deploys.exclusive.lock().await;
         let loaded = self.inner.shared.processors.modules.read().get(&Digest::of(&bytes)).cloned();
         let budget = self.budget().clone();
         let compiled = match loaded {
@@ -83,7 +83,7 @@ pub(in crate::runtime) async fn follow(grid: &Grid, catalog: &Catalog) {
 
     // Delete nothing during a deploy at this node: it may have stored the same file again, and this may be
     // its last copy. A later call deletes the files that are still unused.
-    let Ok(_no_deploy) = grid.inner.deploys.turn.try_lock() else { return };
+    let Ok(_no_deploy) = grid.inner.deploys.exclusive.try_lock() else { return };
     for version in grid.catalog().processors().versions() {
         unused.remove(&version.module.digest);
     }

@@ -28,7 +28,7 @@ const MAX_SUBSCRIBERS: usize = 65_536;
 const ANSWER_BYTES: usize = 1 << 20;
 /// The approximate size that one subscriber adds to a response before the next is served, so that a snapshot
 /// does not hold up the events of others.
-const TURN_BYTES: usize = 64 << 10;
+const SLICE_BYTES: usize = 64 << 10;
 
 /// The subscribers that one other node has here.
 #[derive(Debug)]
@@ -180,7 +180,7 @@ impl Session {
             && let Some(id) = self.ready.pop()
         {
             let Some(subscriber) = self.subscribers.get(&id) else { continue };
-            match subscriber.queue.take(TURN_BYTES, |input| inputs.push((id, input))) {
+            match subscriber.queue.take(SLICE_BYTES, |input| inputs.push((id, input))) {
                 Ok(taken) => bytes += taken,
                 Err(error) => {
                     inputs.push((id, Input::Disconnected(shared.me, error)));

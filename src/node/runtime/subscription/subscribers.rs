@@ -140,7 +140,7 @@ mod tests {
             row_version: RowVersion(1),
             expires_at: None,
             unscored: false,
-            source_mark: None,
+            source_tag: None,
             lineage: Default::default(),
         });
         let event = Event {

@@ -10,9 +10,9 @@
 
 pub(crate) mod detail;
 mod file;
-mod pending;
 mod recent;
 mod record;
+mod unwritten;
 
 use std::{net::IpAddr, path::Path, sync::Arc, time::Duration};
 
@@ -20,7 +20,7 @@ use embergrid_node::runtime::{Grid, TokenRequest};
 use embergrid_types::{Error, Result, Timestamp};
 use parking_lot::Mutex;
 
-use self::{file::RotatingFile, pending::Pending};
+use self::{file::RotatingFile, unwritten::Unwritten};
 pub(crate) use self::{
     recent::serve,
     record::{Actor, Record},
@@ -35,7 +35,7 @@ pub(crate) struct Audit(Option<Arc<Log>>);
 
 struct Log {
     grid: Grid,
-    pending: Mutex<Pending>,
+    unwritten: Mutex<Unwritten>,
     /// Held during a flush, so that the last one returns only when all records are written.
     flushing: tokio::sync::Mutex<()>,
     file: Mutex<RotatingFile>,
@@ -54,7 +54,7 @@ impl Audit {
 
         let log = Log {
             grid: grid.clone(),
-            pending: Mutex::default(),
+            unwritten: Mutex::default(),
             flushing: Default::default(),
             file: Mutex::new(file),
         };
@@ -78,21 +78,21 @@ impl Audit {
     pub(crate) fn count(&self, record: impl FnOnce() -> Record) {
         if let Audit(Some(log)) = self {
             let record = record();
-            log.pending.lock().add(record);
+            log.unwritten.lock().add(record);
         }
     }
 
     /// Like [`count`](Self::count), for a call that clients poll. Its repeats are recorded once a minute.
     pub(crate) fn count_poll(&self, record: Record) {
         if let Audit(Some(log)) = self {
-            log.pending.lock().add_poll(record);
+            log.unwritten.lock().add_poll(record);
         }
     }
 
     /// Like [`count`](Self::count), without the rate limit.
     pub(crate) fn count_unlimited(&self, record: Record) {
         if let Audit(Some(log)) = self {
-            log.pending.lock().add_unlimited(record);
+            log.unwritten.lock().add_unlimited(record);
         }
     }
 
@@ -111,8 +111,8 @@ impl Audit {
     /// Writes the queued records.
     pub(crate) async fn flush(&self) {
         let Audit(Some(log)) = self else { return };
-        let _turn = log.flushing.lock().await;
-        let records = log.pending.lock().take();
+        let _flushing = log.flushing.lock().await;
+        let records = log.unwritten.lock().take();
         if !records.is_empty() {
             log.clone().write(records).await;
         }
@@ -123,7 +123,7 @@ impl Audit {
         loop {
             tokio::time::sleep(FLUSH_EVERY).await;
             if let Some(log) = &self.0 {
-                log.pending.lock().tick();
+                log.unwritten.lock().tick();
             }
             self.flush().await;
         }

@@ -41,7 +41,7 @@ const MAX_BYTES: usize = 32 << 20;
 pub(super) struct StoreBlock {
     block: Block,
     /// The partition that has saved the block, if the backup has as many partitions as this cluster.
-    origin: Option<PartitionId>,
+    backup_partition: Option<PartitionId>,
 }
 
 impl StoreBlock {
@@ -49,7 +49,7 @@ impl StoreBlock {
     fn placed(&self, grid: &Grid) -> impl Iterator<Item = (PartitionId, &Record)> {
         let count = grid.partition_count();
         self.block.rows.iter().flat_map(move |row| {
-            restored_partitions(self.block.table, row, self.origin, count)
+            restored_partitions(self.block.table, row, self.backup_partition, count)
                 .map(move |at| (PartitionId(at), row))
         })
     }
@@ -101,7 +101,7 @@ struct Open {
     /// The highest row version of the backup.
     seq: Seq,
     /// The partition of the last file, with its renumbering if one map is restored.
-    origin: (PartitionId, Renumbering),
+    backup_partition: (PartitionId, Renumbering),
 }
 
 impl Restore {
@@ -242,7 +242,7 @@ impl Restore {
             expected: records,
             records: 0,
             seq,
-            origin: (PartitionId::default(), Renumbering::new(seq)),
+            backup_partition: (PartitionId::default(), Renumbering::new(seq)),
         });
         Ok(())
     }
@@ -282,19 +282,20 @@ impl Restore {
 
     async fn store_file(&mut self, mut content: Bytes) -> Result<()> {
         let open = self.open.as_mut().ok_or_else(|| invalid(&self.file, "has come before the metadata"))?;
-        let origin = partition_of(&self.file)?;
-        if open.has_same_partitions && origin.0 >= self.grid.partition_count() {
+        let backup_partition = partition_of(&self.file)?;
+        if open.has_same_partitions && backup_partition.0 >= self.grid.partition_count() {
             return Err(invalid(&self.file, "is not named after a partition"));
         }
-        if open.origin.0 != origin {
-            open.origin = (origin, Renumbering::new(open.seq));
+        if open.backup_partition.0 != backup_partition {
+            open.backup_partition = (backup_partition, Renumbering::new(open.seq));
         }
 
         while let Some(block) = next_block(&self.file, &mut content)? {
             open.records += block.rows.len() as u64;
             let Some(block) = open.adapt(&self.grid, block)? else { continue };
             count_rows(&self.grid, &block, &mut self.reply);
-            let request = StoreBlock { block, origin: open.has_same_partitions.then_some(origin) };
+            let request =
+                StoreBlock { block, backup_partition: open.has_same_partitions.then_some(backup_partition) };
             let partitions: BTreeSet<_> =
                 request.placed(&self.grid).map(|(partition, _)| partition).collect();
             gather(&self.grid, &request, partitions, |_, ()| {}).await?;
@@ -307,7 +308,8 @@ impl Open {
     /// A block as this cluster stores it; none if it is left out.
     fn adapt(&mut self, grid: &Grid, mut block: Block) -> Result<Option<Block>> {
         if let Some(restored) = &self.restoring.map {
-            let renumbered = self.origin.1.apply(restored, &grid.view(), block.table, block.rows)?;
+            let renumbered =
+                self.backup_partition.1.apply(restored, &grid.view(), block.table, block.rows)?;
             return Ok(renumbered.map(|(table, rows)| Block { table, rows }));
         }
         if block.table == MapId::WATERMARKS {

@@ -9,8 +9,8 @@ use std::time::Duration;
 use embergrid_api::{
     admin::{Get, GetConnector, ListConnectors, PauseConnector, ResetConnector, Resources, ResumeConnector},
     resource::{
-        Applied, Resource, Source, Spec, Target, connection::ConnectionSpec, connector::ConnectorAction,
-        sink::SinkSpec, source::SourceSpec,
+        Applied, Resource, ResourceFile, Spec, Target, connection::ConnectionSpec,
+        connector::ConnectorAction, sink::SinkSpec, source::SourceSpec,
     },
 };
 use embergrid_catalog::{
@@ -78,7 +78,7 @@ impl Service {
 
         // It takes all the grants of an apply, also those for the connection and for reading a sink's map.
         let text = kind.get(&catalog, name, self.grid.time_of_day())?.spec.to_string();
-        let document = Source { place: "spec".to_owned(), text };
+        let document = ResourceFile { place: "spec".to_owned(), text };
         let set = ChangeSet::parse(&[document], Some(&Target::new(kind.name(), Some(name))))?;
         set.authorize(&catalog, &|need| cx.check(need))?;
         for need in catalog.neighbour_grants(name, action) {

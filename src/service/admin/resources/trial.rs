@@ -15,7 +15,7 @@ use embergrid_catalog::{Action, Catalog, Map};
 use embergrid_core::store::Record;
 use embergrid_definitions::{
     enrich::{Enricher, MapShape},
-    expr::{Source, StepBudget},
+    expr::{RowInput, StepBudget},
     rolling::Plan,
 };
 use embergrid_net::Net;
@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 use super::APPLY;
 use crate::{
     access::Caller,
-    flow_control::turn::Turns,
+    flow_control::time_slice::TimeSlices,
     peers::{
         gather::{self, PartitionRequest, Parts, gather},
         scan::PartitionScan,
@@ -122,10 +122,10 @@ impl PartitionRequest for Trial {
     async fn answer(&self, grid: &Grid, partitions: Vec<PartitionId>) -> Parts<()> {
         let probe = self.compile(grid.partition_count());
         let mut parts = Vec::new();
-        let mut turns = Turns::begin().await;
+        let mut slices = TimeSlices::begin().await;
         for partition in partitions {
             let tried = match &probe {
-                Ok(probe) => self.try_rows(grid, probe, partition, &mut turns).await,
+                Ok(probe) => self.try_rows(grid, probe, partition, &mut slices).await,
                 Err(error) => Err(error.clone()),
             };
             parts.push((partition, tried));
@@ -164,7 +164,7 @@ impl Trial {
         grid: &Grid,
         probe: &Probe,
         partition: PartitionId,
-        turns: &mut Turns,
+        slices: &mut TimeSlices,
     ) -> Result<()> {
         let mut scan = PartitionScan::new(self.map, partition);
         let mut left = TRIED_ROWS;
@@ -175,7 +175,7 @@ impl Trial {
                 let steps = StepBudget::for_row();
                 probe.try_row(record, &steps)?;
                 left -= 1;
-                turns.spend(steps.spent()).await;
+                slices.spend(steps.spent()).await;
             }
         }
         Ok(())
@@ -195,7 +195,7 @@ impl Probe {
 
     /// Evaluates the expressions that a write of the row would evaluate.
     fn evaluate(&self, key: &Key, row: RowRef<'_>, steps: &StepBudget) -> Result<()> {
-        let source = &Source::row(row, key.payload(), steps);
+        let source = &RowInput::row(row, key.payload(), steps);
         if let Some(plan) = &self.plan {
             plan.event(source, Timestamp(0), false, &mut drop)?;
         }

@@ -61,12 +61,12 @@ pub(in crate::pipeline) struct Forwarder {
 /// Batches for one node.
 #[derive(Default)]
 struct Outbox {
-    waiting: VecDeque<PendingBatch>,
+    waiting: VecDeque<UnsentBatch>,
     calls: usize,
 }
 
 /// A batch that has not been sent yet.
-struct PendingBatch {
+struct UnsentBatch {
     number: u64,
     since_us: u64,
     ops: Packed<3>,
@@ -90,9 +90,9 @@ struct Returned {
     replies: std::result::Result<Raw, CallError>,
 }
 
-impl PendingBatch {
+impl UnsentBatch {
     fn new(number: u64, since_us: u64) -> Self {
-        PendingBatch {
+        UnsentBatch {
             number,
             since_us,
             ops: Packed::default(),
@@ -182,7 +182,7 @@ impl Forwarder {
         let outbox = self.nodes.entry(node).or_default();
         if outbox.waiting.back().is_none_or(|batch| !batch.fits(bytes)) {
             self.last_batch += 1;
-            outbox.waiting.push_back(PendingBatch::new(self.last_batch, now_us));
+            outbox.waiting.push_back(UnsentBatch::new(self.last_batch, now_us));
         }
         let Some(batch) = outbox.waiting.back_mut() else { return };
 
@@ -201,7 +201,7 @@ impl Forwarder {
 
         for (&node, outbox) in &mut self.nodes {
             while outbox.calls < CALLS_PER_NODE
-                && let Some(PendingBatch { number, since_us, ops, keyed, written, slots }) =
+                && let Some(UnsentBatch { number, since_us, ops, keyed, written, slots }) =
                     outbox.waiting.pop_front()
             {
                 outbox.calls += 1;
@@ -358,7 +358,7 @@ mod tests {
     }
 
     /// Decodes the operations of a batch, as the receiving node does.
-    fn decoded(batch: PendingBatch) -> Vec<v1::Op> {
+    fn decoded(batch: UnsentBatch) -> Vec<v1::Op> {
         let mut elements = Elements::read(batch.ops.into_bytes(), 3).unwrap();
         let mut ops = Vec::new();
         while let Some(element) = elements.read_next() {
@@ -370,8 +370,8 @@ mod tests {
     #[test]
     fn operations_leave_under_their_slots_and_deadlines_count_from_the_start_of_the_batch() {
         let cases = [(0, 1_000_000), (50, 1_000_000), (50, 1_030_500), (0, 1_030_500)];
-        let mut built = PendingBatch::new(1, 1_000_000);
-        let mut received = PendingBatch::new(1, 1_000_000);
+        let mut built = UnsentBatch::new(1, 1_000_000);
+        let mut received = UnsentBatch::new(1, 1_000_000);
         for (slot, (deadline_ms, now_us)) in cases.into_iter().enumerate() {
             built.push(operation(77, deadline_ms), slot + 10, now_us);
             let mut packed = Packed::<3>::default();

@@ -39,7 +39,7 @@ impl Work for Lists {
             return Some(Deed::Write(map, key, op));
         }
         let list = FIRST + desk.dice.below(LISTS);
-        let number = desk.oracles.turns.key(list, OPS_A_KEY);
+        let number = desk.oracles.key_rotation.key(list, OPS_A_KEY);
         let key = Key::new(KeyRef::I64(number), Some(&list.to_le_bytes())).unwrap();
         if desk.dice.percent(25) {
             return Some(Deed::Read(map, key));

@@ -18,7 +18,7 @@ use embergrid_core::{
     partition::{Op, Outcome, View},
     store::Record,
 };
-use embergrid_types::{Error, Key, MapId, RequestId, Seq, Turn};
+use embergrid_types::{BatchRank, Error, Key, MapId, RequestId, Seq};
 
 use super::{
     connection::Connection,
@@ -47,7 +47,7 @@ pub(crate) trait Work {
     fn next(&mut self, desk: &mut Desk<'_>) -> Option<Deed>;
 
     /// The turns of the last deed in its batch.
-    fn take_turns(&mut self) -> Vec<Turn> {
+    fn take_ranks(&mut self) -> Vec<BatchRank> {
         Vec::new()
     }
 
@@ -97,7 +97,7 @@ impl Client {
         now_us: u64,
         committed: Seq,
     ) -> Draft {
-        let draft = Draft { call: self.next_call, map, key, action, turns: self.work.take_turns() };
+        let draft = Draft { call: self.next_call, map, key, action, ranks: self.work.take_ranks() };
         let call = Call { draft: draft.clone(), asked_us: now_us, committed, sent: 0, id: None };
         self.calls.insert(draft.call, call);
         self.next_call += 1;

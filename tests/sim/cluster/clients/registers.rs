@@ -35,7 +35,7 @@ impl Work for Registers {
     fn next(&mut self, desk: &mut Desk<'_>) -> Option<Deed> {
         let map = grid::map_id(desk.view, grid::PLAIN);
         let slot = desk.dice.below(SLOTS);
-        let key = Key::from(desk.oracles.turns.key(slot, OPS_A_KEY));
+        let key = Key::from(desk.oracles.key_rotation.key(slot, OPS_A_KEY));
         let dice = &mut *desk.dice;
         if dice.percent(35) {
             return Some(Deed::Read(map, key));

@@ -4,12 +4,12 @@
 use std::sync::Arc;
 
 use embergrid_base::{
-    load::assign_turns,
+    load::assign_ranks,
     row::{Builder, Patcher, Scalar, Schema},
 };
 use embergrid_catalog::MapKind;
 use embergrid_core::partition::{Op, Outcome, PutMode};
-use embergrid_types::{Error, Key, KeyRef, Timestamp, Turn};
+use embergrid_types::{BatchRank, Error, Key, KeyRef, Timestamp};
 
 use super::{Deed, Desk, Work};
 use crate::{
@@ -42,8 +42,8 @@ pub(super) struct Shop {
     /// The operations that are left of the present burst.
     left: u64,
     /// The unsent rows of a batch. The last is sent first, so that reads have to wait for their turns.
-    batch: Vec<(Key, Purchase, Vec<Turn>)>,
-    turns: Vec<Turn>,
+    batch: Vec<(Key, Purchase, Vec<BatchRank>)>,
+    ranks: Vec<BatchRank>,
 }
 
 impl Work for Shop {
@@ -58,8 +58,8 @@ impl Work for Shop {
         if self.batch.is_empty() && desk.dice.percent(8) {
             self.batch = batch(desk, &schemas[0]);
         }
-        if let Some((key, purchase, turns)) = self.batch.pop() {
-            self.turns = turns;
+        if let Some((key, purchase, ranks)) = self.batch.pop() {
+            self.ranks = ranks;
             return Some(Deed::Write(map, key, put(&purchase, PutMode::Always)));
         }
         let (key, op) = match desk.dice.below(20) {
@@ -85,8 +85,8 @@ impl Work for Shop {
 
     fn written(&mut self, _: &mut Desk<'_>, _: &Key, _: &Op, _: Option<&Result<Outcome, Error>>) {}
 
-    fn take_turns(&mut self) -> Vec<Turn> {
-        std::mem::take(&mut self.turns)
+    fn take_ranks(&mut self) -> Vec<BatchRank> {
+        std::mem::take(&mut self.ranks)
     }
 
     fn is_patient(&self) -> bool {
@@ -139,9 +139,9 @@ impl Shop {
 }
 
 /// Three purchases in the order of their times, with their turns.
-fn batch(desk: &mut Desk<'_>, schema: &Schema) -> Vec<(Key, Purchase, Vec<Turn>)> {
+fn batch(desk: &mut Desk<'_>, schema: &Schema) -> Vec<(Key, Purchase, Vec<BatchRank>)> {
     let mut rows: [_; 3] = std::array::from_fn(|_| purchase(desk));
-    let id = desk.oracles.turns.key(IDS, 1) as u64;
+    let id = desk.oracles.key_rotation.key(IDS, 1) as u64;
     let mut time = rows[0].1.time;
     for (key, purchase) in &mut rows {
         time.0 += desk.dice.below(2) as i64;
@@ -151,8 +151,8 @@ fn batch(desk: &mut Desk<'_>, schema: &Schema) -> Vec<(Key, Purchase, Vec<Turn>)
     let map = &desk.view.maps[&grid::map_id(desk.view, purchases::MAP)];
     let windows = rows.each_ref().map(|(key, purchase)| map.window_keys(key, &purchase.pack(schema, 0)));
     rows.into_iter()
-        .zip(assign_turns(id, &windows))
-        .map(|((key, purchase), turns)| (key, purchase, turns))
+        .zip(assign_ranks(id, &windows))
+        .map(|((key, purchase), ranks)| (key, purchase, ranks))
         .collect()
 }
 
@@ -163,19 +163,23 @@ fn note_sent(desk: &mut Desk<'_>, key: &Key, purchase: &Purchase, batch: Option<
 
 fn purchase(desk: &mut Desk<'_>) -> (Key, Purchase) {
     let Desk { dice, oracles, span_us, .. } = desk;
-    let mut turn = |slot| oracles.turns.turn(slot, DIGITS.into());
+    let mut batch_rank = |slot| oracles.key_rotation.rotation(slot, DIGITS.into());
     let late_ms = if dice.percent(10) { dice.below(2_000) } else { 0 };
     let purchase = Purchase {
         amount: dice.below(800) as i64,
-        card: turn(dice.between(CARDS.0, CARDS.1)).0,
+        card: batch_rank(dice.between(CARDS.0, CARDS.1)).0,
         time: Timestamp((clock::elapsed(span_us.0).0 - late_ms as i64) / TICK_MS * TICK_MS),
-        merchant: turn(if dice.percent(60) { HOT_MERCHANT } else { dice.between(MERCHANTS.0, MERCHANTS.1) }),
-        device: dice.percent(85).then(|| turn(dice.between(DEVICES.0, DEVICES.1))),
+        merchant: batch_rank(if dice.percent(60) {
+            HOT_MERCHANT
+        } else {
+            dice.between(MERCHANTS.0, MERCHANTS.1)
+        }),
+        device: dice.percent(85).then(|| batch_rank(dice.between(DEVICES.0, DEVICES.1))),
         customer: dice.percent(85).then(|| dice.below(CUSTOMERS) as i64),
         is_fraud: dice.percent(5),
         fraud_at: None,
     };
-    let id = KeyRef::I64(oracles.turns.key(IDS, 1));
+    let id = KeyRef::I64(oracles.key_rotation.key(IDS, 1));
     (Key::new(id, Some(purchase.card.to_string().as_bytes())).unwrap(), purchase)
 }
 
@@ -198,7 +202,7 @@ fn write_customer(desk: &mut Desk<'_>) -> Deed {
     let key = Key::new(KeyRef::I64(desk.dice.below(CUSTOMERS) as i64), None).unwrap();
     let op = match desk.dice.percent(15) {
         true => Op::Remove { expected: None, want_old: false },
-        false => put(grid::value(desk.view, map, desk.oracles.turns.key(AMOUNTS, 1)), PutMode::Always),
+        false => put(grid::value(desk.view, map, desk.oracles.key_rotation.key(AMOUNTS, 1)), PutMode::Always),
     };
     Deed::Write(map, key, op)
 }

@@ -34,7 +34,7 @@ impl Work for Tallies {
         let map = grid::map_id(desk.view, grid::TALLIES);
         let Some((key, found)) = self.read.take() else {
             let tally = TALLIES + 100 + desk.dice.below(TALLIES);
-            return Some(Deed::Read(map, Key::from(desk.oracles.turns.key(tally, OPS_A_KEY))));
+            return Some(Deed::Read(map, Key::from(desk.oracles.key_rotation.key(tally, OPS_A_KEY))));
         };
         let count = found.as_ref().map_or(0, |record| grid::read(desk.view, map, record.value()).0);
         let mode = found.map_or(PutMode::IfAbsent, |record| PutMode::IfVersion(record.row_version()));

@@ -40,7 +40,7 @@ impl Work for Terminal {
             self.left = dice.between(2, 5);
         }
         self.left -= 1;
-        let card = oracles.turns.key(self.slot, OPS_A_CARD);
+        let card = oracles.key_rotation.key(self.slot, OPS_A_CARD);
 
         // A repeat states another time, as a retry would that reads its clock again.
         let repeated = self.last.filter(|(_, payment)| payment.card == card && dice.percent(12));

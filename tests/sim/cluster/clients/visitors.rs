@@ -38,9 +38,9 @@ impl Work for Visitor {
 
 fn visit(desk: &mut Desk<'_>) -> (Key, Op) {
     let Desk { dice, oracles, span_us, view } = desk;
-    let id = oracles.turns.key(0, 1);
+    let id = oracles.key_rotation.key(0, 1);
     // Three entities of each kind are in use at a time.
-    let [card, device, shop] = [10, 20, 30].map(|slots| oracles.turns.key(slots + dice.below(3), 30));
+    let [card, device, shop] = [10, 20, 30].map(|slots| oracles.key_rotation.key(slots + dice.below(3), 30));
     let mut row = Builder::new(grid::schema(view, grid::map_id(view, visits::MAP)).unwrap());
     for (name, value) in [("amount", id), ("card", card), ("device", device), ("shop", shop)] {
         row.set_named(name, Scalar::I64(value)).unwrap();

@@ -18,10 +18,10 @@ impl World {
             0..10 => self.upgrade(),
             10..20 => Some(self.reach_memory_limit(dice)),
             20..25 => self.pause_connector(dice),
-            25..30 if !self.reads_table() && !self.plan.origin => {
+            25..30 if !self.reads_table() && !self.plan.upstream => {
                 self.connectors.topic.grow().map(|splits| format!("the topic grows to {splits} splits"))
             }
-            36..50 if self.plan.origin => self.add_copy(),
+            36..50 if self.plan.upstream => self.add_copy(),
             _ if self.plan.only_moves || self.has_one_writer() => None,
             30..32 => self.kill_holders(dice),
             32..36 if self.durability == Durability::Async => self.kill_holders(dice),

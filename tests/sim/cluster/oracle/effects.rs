@@ -121,11 +121,11 @@ pub(super) fn spontaneous(of: &Timeline, entry: &Entry) -> Verdict {
     };
     let expected = match &entry.changes[..] {
         changes @ [_, ..] if changes.iter().all(is_upkeep) => true,
-        [Change::Define { .. }, marks @ ..] => marks.iter().all(is_hidden),
+        [Change::Define { .. }, rest @ ..] => rest.iter().all(is_hidden),
         [Change::Catalog(_), defined @ ..] => defined.iter().all(|change| {
             matches!(change, Change::Define { .. } | Change::Remove { map: MapId::JOB_POSITIONS, .. })
         }),
-        [Change::Expire { old, .. }, marks @ ..] if marks.iter().all(is_hidden) => {
+        [Change::Expire { old, .. }, rest @ ..] if rest.iter().all(is_hidden) => {
             old.expires_at().is_some_and(|at| at <= entry.time)
         }
         [Change::Scored { old, new, map }] => {

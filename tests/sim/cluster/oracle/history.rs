@@ -10,8 +10,8 @@ use embergrid_core::{
 use embergrid_types::{CatalogVersion, Epoch, Generation, MapId, Position, RequestId, Seq, SessionId};
 
 use super::{
-    Verdict, chain, cutover, decisions, effects, ensure, latest, once, origin, processors, reasons,
-    recoveries::OfferedLog, rolling, scores, sources, stored_events,
+    Verdict, chain, cutover, decisions, effects, ensure, latest, once, processors, reasons,
+    recoveries::OfferedLog, rolling, scores, sources, stored_events, upstream,
 };
 use crate::{orders, payments, purchases, readings};
 
@@ -51,7 +51,7 @@ pub(crate) struct Timeline {
     pub(crate) ledger: rolling::Ledger,
     pub(crate) latest: latest::Ledger,
     pub(crate) sources: sources::Ledger,
-    pub(crate) orders: origin::Ledger,
+    pub(crate) orders: upstream::Ledger,
     pub(crate) updates: processors::Ledger,
 }
 

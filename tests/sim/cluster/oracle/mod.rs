@@ -23,7 +23,6 @@ pub(crate) mod lists;
 pub(crate) mod losses;
 pub(crate) mod moves;
 pub(crate) mod once;
-pub(crate) mod origin;
 mod processors;
 pub(crate) mod purges;
 pub(crate) mod reads;
@@ -40,6 +39,7 @@ pub(crate) mod sources;
 pub(crate) mod steps;
 mod stored_events;
 pub(crate) mod time;
+pub(crate) mod upstream;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -73,7 +73,7 @@ pub(crate) struct Oracles {
     pub(crate) acknowledged: acknowledged::Members,
     pub(crate) links: links::Links,
     pub(crate) lists: lists::Lists,
-    pub(crate) turns: Turns,
+    pub(crate) key_rotation: KeyRotation,
     pub(crate) erasures: erasures::Ledger,
     pub(crate) recoveries: recoveries::Recoveries,
     pub(crate) context: Option<context::Ledger>,
@@ -96,7 +96,7 @@ impl Oracles {
             acknowledged: acknowledged::Members::default(),
             links: links::Links::default(),
             lists: lists::Lists::default(),
-            turns: Turns::default(),
+            key_rotation: KeyRotation::default(),
             erasures: erasures::Ledger::default(),
             recoveries: recoveries::Recoveries::default(),
             context: None,
@@ -162,16 +162,16 @@ impl Oracles {
 
 /// Keys that are used for a while, and then give way to the next.
 #[derive(Default)]
-pub(crate) struct Turns(BTreeMap<u64, u64>);
+pub(crate) struct KeyRotation(BTreeMap<u64, u64>);
 
-impl Turns {
+impl KeyRotation {
     /// The present key of a slot, which is used once more.
     pub(crate) fn key(&mut self, slot: u64, ops: u64) -> i64 {
-        self.turn(slot, ops).0
+        self.rotation(slot, ops).0
     }
 
     /// The same, with the number of this use of the key.
-    pub(crate) fn turn(&mut self, slot: u64, ops: u64) -> (i64, u32) {
+    pub(crate) fn rotation(&mut self, slot: u64, ops: u64) -> (i64, u32) {
         let used = self.0.entry(slot).or_default();
         *used += 1;
         ((slot * 1_000_000 + *used / ops) as i64, (*used % ops) as u32)

@@ -24,7 +24,7 @@ pub(super) fn check(of: &Timeline, change: &Change) -> Verdict {
     };
 
     let read = |record: &Record| grid::read(&of.view, map, record.value());
-    let mark_and_reasons = |record: &Record| {
+    let flag_and_reasons = |record: &Record| {
         let row = RowRef::new(view.map.schema().unwrap(), record.value()).unwrap();
         (
             record.lineage().find_map(|from| from.owed_reasons),
@@ -44,15 +44,15 @@ pub(super) fn check(of: &Timeline, change: &Change) -> Verdict {
             // These reasons are nothing but a quoted input, which a job may have erased.
             let is_stale =
                 RowRef::new(view.map.schema().unwrap(), new.value()).unwrap().is_stale(plan.score.column);
-            let owed = mark_and_reasons(old).0;
+            let owed = flag_and_reasons(old).0;
             let reasons = if is_stale { None } else { owed.map(|revision| grid::reasons(amount, revision)) };
             (None, reasons)
         }
-        Some(old) if is_scored(old) && read(old).0 == amount => mark_and_reasons(old),
+        Some(old) if is_scored(old) && read(old).0 == amount => flag_and_reasons(old),
         _ if revision.is_some() && is_scored(new) && amount < grid::EXPLAINED_BELOW => (revision, None),
         _ => (None, None),
     };
 
-    let found = mark_and_reasons(new);
+    let found = flag_and_reasons(new);
     ensure(found == expected, || format!("mark and reasons are {found:?}, not {expected:?}"))
 }

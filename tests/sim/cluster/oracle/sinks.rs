@@ -65,7 +65,7 @@ impl Mirror {
     /// In the end it has the rows of the map.
     pub(crate) fn check(&self, timeline: &Timeline, map: MapId) -> Verdict {
         let committed = timeline.rows.iter().filter(|((of, _), _)| *of == map).map(|(_, row)| row);
-        let unmarked = |row: &Record| Record::new(&Parts { source_mark: None, ..row.parts() });
+        let unmarked = |row: &Record| Record::new(&Parts { source_tag: None, ..row.parts() });
         ensure(committed.map(unmarked).eq(self.rows.values().map(unmarked)), || {
             "it has other rows than the map".into()
         })

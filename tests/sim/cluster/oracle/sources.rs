@@ -140,9 +140,9 @@ pub(crate) fn is_sweep(entry: &Entry) -> bool {
 }
 
 /// Whether a change gives a row another source mark, and nothing else.
-fn renews_mark(change: &Change) -> bool {
+fn renews_tag(change: &Change) -> bool {
     let Change::Ttl { old, new, .. } = change else { return false };
-    let renewed = Record::new(&Parts { source_mark: new.parts().source_mark, ..old.parts() });
+    let renewed = Record::new(&Parts { source_tag: new.parts().source_tag, ..old.parts() });
     old != new && *new == renewed
 }
 
@@ -152,7 +152,7 @@ pub(super) fn explains(view: &View, entry: &Entry) -> bool {
         super::effects::is_hidden(change)
             || matches!(change, Change::Window { change: WindowChange::Event(_), .. })
     };
-    (written(view, entry).is_some() || entry.changes.first().is_some_and(renews_mark))
+    (written(view, entry).is_some() || entry.changes.first().is_some_and(renews_tag))
         && entry.changes[1..].iter().all(is_beside)
 }
 

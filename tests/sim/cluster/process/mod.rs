@@ -15,7 +15,7 @@ use embergrid_core::{
     feed::{self, SubscriberId},
     filter::RowFilter,
     partition::{
-        Core, Difference, Entry, Limits, Origin, Outcome, ProcessorOutput, Proposal, ScoreTask, Ticket,
+        Core, Difference, Entry, Limits, Outcome, ProcessorOutput, Proposal, ReplyTo, ScoreTask, Ticket,
         Timing, View, WorkReply,
     },
     storage::{RecoveredState, Storage},
@@ -78,14 +78,14 @@ pub(crate) enum Out {
         message: supervision::Message,
     },
     Reply {
-        origin: Origin,
+        reply_to: ReplyTo,
         answer: Result<Outcome, Error>,
         at_once: bool,
         /// It may not have waited for the delivery of its events: their deadline has passed, or its primary
         /// has stepped down.
         is_early: bool,
     },
-    WorkReply(Origin, Result<WorkReply, Error>),
+    WorkReply(ReplyTo, Result<WorkReply, Error>),
     Forward(Forward),
     Published {
         partition: PartitionId,
@@ -295,12 +295,12 @@ impl Process {
     fn dispatch(&mut self, message: Message, tick: &mut Tick<'_>) {
         match message {
             Message::Input(Input::Request(partition, request)) => {
-                let origin = request.origin;
+                let reply_to = request.reply_to;
                 let from = tick.out.len();
                 self.handle(Input::Request(partition, request), tick);
                 for reply in &mut tick.out[from..] {
-                    if let Out::Reply { origin: of, at_once, .. } = reply {
-                        *at_once = *of == origin;
+                    if let Out::Reply { reply_to: of, at_once, .. } = reply {
+                        *at_once = *of == reply_to;
                     }
                 }
             }
@@ -350,15 +350,15 @@ impl Process {
                 _ => matches!(effect, Effect::Incident(_, Incident::LateDelivery)),
             };
             match effect {
-                Effect::Reply { origin, answer } => {
+                Effect::Reply { reply_to, answer } => {
                     out.push(Out::Reply {
-                        origin,
+                        reply_to,
                         answer,
                         at_once: false,
                         is_early: is_late || has_stepped_down,
                     });
                 }
-                Effect::WorkReply(origin, reply) => out.push(Out::WorkReply(origin, reply)),
+                Effect::WorkReply(reply_to, reply) => out.push(Out::WorkReply(reply_to, reply)),
                 Effect::Score(partition, task) => tasks.push((partition, task)),
                 Effect::Invoke(partition, task) => out.push(Out::Invoked(
                     partition,

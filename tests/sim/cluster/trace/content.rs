@@ -35,7 +35,7 @@ impl Trace {
 
     pub(super) fn add_request(&mut self, request: &Request) {
         let Request {
-            origin,
+            reply_to,
             id,
             acknowledged_below,
             fingerprint,
@@ -44,10 +44,10 @@ impl Trace {
             op,
             deadline_us,
             precedence,
-            turns,
+            ranks,
         } = request;
-        self.add((origin, id, acknowledged_below, map, key.packed(), deadline_us));
-        self.add_encoded((fingerprint, precedence, turns));
+        self.add((reply_to, id, acknowledged_below, map, key.packed(), deadline_us));
+        self.add_encoded((fingerprint, precedence, ranks));
         self.add_kind(op);
         match op {
             Op::Put { value, mode, want_old, ttl } => self.add_encoded((value, mode, want_old, ttl)),
@@ -80,13 +80,13 @@ impl Trace {
             }
             Input::Placement(catalog) => self.add((catalog.version, catalog.placement)),
             Input::View(view) => self.add(view.version),
-            Input::Source(partition, origin, batch) => {
-                self.add((partition, origin));
+            Input::Source(partition, reply_to, batch) => {
+                self.add((partition, reply_to));
                 self.add_encoded(batch);
             }
             // Its results are hashed with the entry that stores them.
             Input::Job(partition, batch) => {
-                self.add((partition, batch.origin, batch.map.map.id));
+                self.add((partition, batch.reply_to, batch.map.map.id));
                 self.add_kind(&batch.work);
             }
             // Its content was hashed when it was sent.

@@ -15,11 +15,11 @@ impl Trace {
     pub(crate) fn worker_effect(&mut self, effect: &Effect) {
         self.add_kind(effect);
         match effect {
-            Effect::Reply { origin, answer } => {
-                self.add(origin);
+            Effect::Reply { reply_to, answer } => {
+                self.add(reply_to);
                 self.add_encoded(answer);
             }
-            Effect::WorkReply(origin, reply) => self.add_text((origin, reply)),
+            Effect::WorkReply(reply_to, reply) => self.add_text((reply_to, reply)),
             Effect::Explain(partition, ReasonsTask { ticket, map, binding, revision, record }) => {
                 self.add((partition, ticket, map, binding, revision, record.digest(0)));
             }

@@ -51,7 +51,7 @@ impl World {
         if is_due {
             let map = if self.plan.context {
                 purchases::MAP
-            } else if self.plan.origin {
+            } else if self.plan.upstream {
                 orders::MAP
             } else {
                 payments::MAP

@@ -1,7 +1,7 @@
 //! Runs with context: what its oracle is shown of the nodes, and the end of a storm at the memory limit.
 
 use embergrid_core::{
-    partition::{Exchange, Origin, Outcome},
+    partition::{Exchange, Outcome, ReplyTo},
     worker::Envelope,
 };
 use embergrid_types::{Class, Error, NodeId, PartitionId};
@@ -33,13 +33,13 @@ impl World {
     pub(super) fn check_reply(
         &mut self,
         node: NodeId,
-        origin: Origin,
+        reply_to: ReplyTo,
         answer: &Result<Outcome, Error>,
         is_early: bool,
     ) -> Verdict {
         let process = self.machines[node.0 as usize - 1].process.as_ref();
         let generation = |partition| Some(process?.core(partition)?.configuration().generation);
-        let id = self.owing.find(origin.tag).and_then(|owed| owed.about).map(|(_, id)| id);
+        let id = self.owing.find(reply_to.tag).and_then(|owed| owed.about).map(|(_, id)| id);
 
         match answer {
             Ok(outcome) => self.oracles.note_reply(id, outcome, generation, is_early, self.now_us),

@@ -2,7 +2,7 @@
 //! have to hear of that first, and their answers come back the same way.
 
 use embergrid_core::{
-    partition::{Origin, Request},
+    partition::{ReplyTo, Request},
     worker::{Forward, Input, Primaries},
 };
 use embergrid_types::{Error, NodeId};
@@ -26,7 +26,7 @@ impl World {
     pub(super) fn forward(&mut self, node: NodeId, forwarded: Forward) {
         self.seen.forwarded += 1;
         let to = forwarded.to;
-        let slot = forwarded.request.origin.tag;
+        let slot = forwarded.request.reply_to.tag;
         self.within_after(node, WITHIN_US, Inner::Paid { slot, answer: Err(lost()) });
         let Some(delay_us) = self.network.delay_us(&mut self.dice, node.into(), to.into()) else {
             return self.lose_forwarded(node, slot);
@@ -48,7 +48,7 @@ impl World {
             return self.after(LOOK_EVERY_US, Event::Arrives(node, again));
         }
         let Forward { partition, request, .. } = forwarded;
-        let slot = request.origin.tag;
+        let slot = request.reply_to.tag;
         let primary = process.primary(partition);
         if primary != Some(node) {
             // The role went on meanwhile: whoever asked is told where.
@@ -57,7 +57,7 @@ impl World {
         let Some(Owed { tag, call, about, .. }) = self.owing.find(slot).cloned() else { return };
         let to = Creditor::Forwarder(from, slot);
         let tag = self.owing.owe(Owed { node, to, tag, call, about });
-        let request = Request { origin: Origin { connection: 0, tag }, ..*request };
+        let request = Request { reply_to: ReplyTo { connection: 0, tag }, ..*request };
         if let Some(process) = &mut self.machines[node.0 as usize - 1].process {
             process.post(Input::Request(partition, Box::new(request)));
         }

@@ -12,8 +12,8 @@ use std::{
 use embergrid_catalog::{Command, Job, JobChange, JobPart, JobStage};
 use embergrid_core::{
     binding::{Compiled, Scores},
-    job::{EventPage, EventQuery, Host, Pass, Pending, WantedRow},
-    partition::{Barrier, JobBatch, JobWork, MapView, Mark, Origin, View, WorkReply},
+    job::{EventPage, EventQuery, Host, HostFuture, Pass, WantedRow},
+    partition::{Barrier, BarrierPosition, JobBatch, JobWork, MapView, ReplyTo, View, WorkReply},
     store::{Reader, Record, TableReader},
     worker::Input,
 };
@@ -66,7 +66,7 @@ struct Mail {
     /// The last request, if that is a plain barrier.
     last_barrier: Option<Barrier>,
     /// The last barrier that was reached.
-    reached: Mark,
+    reached: BarrierPosition,
     submitted: Vec<Input>,
     /// The barriers for whichever nodes lead their partitions.
     remote: Vec<(PartitionId, Input)>,
@@ -76,7 +76,7 @@ struct Mail {
 }
 
 impl Mailbox {
-    fn wait<T>(&self, take: impl Fn(&mut Mail) -> Option<Result<T>> + Send + 'static) -> Pending<'_, T> {
+    fn wait<T>(&self, take: impl Fn(&mut Mail) -> Option<Result<T>> + Send + 'static) -> HostFuture<'_, T> {
         Box::pin(poll_fn(move |_| take(&mut self.0.lock()).map_or(Poll::Pending, Poll::Ready)))
     }
 }
@@ -95,7 +95,7 @@ impl Host for Mailbox {
     }
 
     /// Until the next turn.
-    fn sleep(&self, _: &mut Backoff) -> Pending<'_, ()> {
+    fn sleep(&self, _: &mut Backoff) -> HostFuture<'_, ()> {
         let since_us = self.now().mono_us;
         self.wait(move |mail| (mail.now.mono_us > since_us).then_some(Ok(())))
     }
@@ -104,24 +104,24 @@ impl Host for Mailbox {
         self.0.lock().own.get(&partition).cloned().ok_or_else(|| Error::unavailable("not the primary"))
     }
 
-    fn submit(&self, partition: PartitionId, map: Arc<MapView>, work: JobWork) -> Pending<'_, WorkReply> {
+    fn submit(&self, partition: PartitionId, map: Arc<MapView>, work: JobWork) -> HostFuture<'_, WorkReply> {
         let mut mail = self.0.lock();
         mail.last_tag += 1;
         mail.last_barrier = if let JobWork::Barrier(barrier) = work { Some(barrier) } else { None };
-        let origin = Origin { connection: JOBS, tag: mail.last_tag };
-        mail.submitted.push(Input::Job(partition, JobBatch { origin, map, work }));
-        mail.replies.insert(origin.tag, None);
+        let reply_to = ReplyTo { connection: JOBS, tag: mail.last_tag };
+        mail.submitted.push(Input::Job(partition, JobBatch { reply_to, map, work }));
+        mail.replies.insert(reply_to.tag, None);
         self.wait(move |mail| {
-            let reply = mail.replies.get_mut(&origin.tag)?.take()?;
-            if let Ok(WorkReply::Reached(mark)) = reply {
-                mail.reached = mark;
+            let reply = mail.replies.get_mut(&reply_to.tag)?.take()?;
+            if let Ok(WorkReply::Reached(reached)) = reply {
+                mail.reached = reached;
             }
             Some(reply)
         })
     }
 
     /// The call times out, because the other node may crash.
-    fn barrier(&self, partition: PartitionId, map: MapId, barrier: Barrier) -> Pending<'_, WorkReply> {
+    fn barrier(&self, partition: PartitionId, map: MapId, barrier: Barrier) -> HostFuture<'_, WorkReply> {
         let until_us = self.now().mono_us + 1_000_000;
         let view = self.0.lock().view.clone();
         let mut reply = self.submit(partition, view.maps[&map].clone(), JobWork::Barrier(barrier));
@@ -135,13 +135,13 @@ impl Host for Mailbox {
         }))
     }
 
-    fn pull_events(&self, partition: PartitionId, query: EventQuery) -> Pending<'_, EventPage> {
+    fn pull_events(&self, partition: PartitionId, query: EventQuery) -> HostFuture<'_, EventPage> {
         let mail = self.0.lock();
         let rows = mail.read(partition, query.map, TableReader::rows);
         Box::pin(ready(rows.and_then(|rows| query.page(&mail.view.maps[&query.map], rows))))
     }
 
-    fn read_rows<'a>(&'a self, keys: &'a [WantedRow]) -> Pending<'a, Vec<Option<Record>>> {
+    fn read_rows<'a>(&'a self, keys: &'a [WantedRow]) -> HostFuture<'a, Vec<Option<Record>>> {
         let read = |WantedRow { map, key, .. }: &WantedRow| {
             let partition = embergrid_base::topology::partition_of(key, PARTITIONS);
             self.0.lock().read(partition, *map, |table| table.find(key.packed()))
@@ -167,7 +167,7 @@ impl Host for Mailbox {
     }
 
     /// The oracle of purges judges the disks.
-    fn has_purged(&self, _: CatalogVersion) -> Pending<'_, bool> {
+    fn has_purged(&self, _: CatalogVersion) -> HostFuture<'_, bool> {
         Box::pin(ready(Ok(true)))
     }
 
@@ -190,7 +190,7 @@ impl World {
         }
 
         let joins = |other| {
-            (self.plan.context || self.plan.origin)
+            (self.plan.context || self.plan.upstream)
                 && job.stage.spans_node()
                 && job.is_open(other)
                 && self.primary_node(other) == Some(node)
@@ -211,7 +211,7 @@ impl World {
         let host =
             Arc::new(Mailbox(Mutex::new(Mail { own, last_tag: self.scheduled << 32, ..Mail::default() })));
         let least_budget =
-            if self.is_calm && (self.plan.context || self.plan.origin) { CALM_BUDGET } else { 0 };
+            if self.is_calm && (self.plan.context || self.plan.upstream) { CALM_BUDGET } else { 0 };
         let pass = Pass {
             host: host.clone(),
             job: job.clone(),
@@ -229,9 +229,9 @@ impl World {
         Some(())
     }
 
-    pub(super) fn answer_job(&mut self, origin: Origin, reply: Result<WorkReply>) {
+    pub(super) fn answer_job(&mut self, reply_to: ReplyTo, reply: Result<WorkReply>) {
         for pass in &self.passes {
-            pass.host.0.lock().replies.entry(origin.tag).and_modify(|slot| *slot = Some(reply.clone()));
+            pass.host.0.lock().replies.entry(reply_to.tag).and_modify(|slot| *slot = Some(reply.clone()));
         }
     }
 

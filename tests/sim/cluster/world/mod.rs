@@ -88,7 +88,7 @@ pub(crate) struct Plan {
     /// A source writes a scored map, and two sinks follow it.
     pub(crate) connectors: bool,
     /// With `connectors`: the source reads a table whose rows keep changing, into a map of events.
-    pub(crate) origin: bool,
+    pub(crate) upstream: bool,
     /// The clients call a processor on scored maps, and jobs update them.
     pub(crate) processors: bool,
     /// Beside any workload, models change by rollouts instead of by their alias.
@@ -121,7 +121,7 @@ impl Plan {
             context: false,
             erasures: false,
             connectors: false,
-            origin: false,
+            upstream: false,
             processors: false,
             rollouts: false,
             keyed: false,
@@ -134,8 +134,8 @@ impl Plan {
     }
 
     /// A run with an origin. Its storm is shorter, because its backfills take much of the time.
-    pub(crate) fn of_origin() -> Self {
-        Plan { storm_us: 10_000_000, connectors: true, origin: true, ..Plan::full() }
+    pub(crate) fn of_upstream() -> Self {
+        Plan { storm_us: 10_000_000, connectors: true, upstream: true, ..Plan::full() }
     }
 
     /// Short enough to be tried at every change.
@@ -164,8 +164,8 @@ impl Plan {
         if self.erasures {
             text += " --erasures";
         }
-        if self.origin {
-            text += " --origin";
+        if self.upstream {
+            text += " --upstream";
         } else if self.connectors {
             text += " --connectors";
         }
@@ -289,7 +289,7 @@ impl World {
         if plan.context {
             birth.extend(purchases::birth(&mut dice));
         }
-        let setup = plan.origin.then(|| orders::Setup::any(&mut dice));
+        let setup = plan.upstream.then(|| orders::Setup::any(&mut dice));
         if let Some(setup) = setup {
             birth.extend(orders::birth(setup));
         } else if plan.connectors {
@@ -301,7 +301,7 @@ impl World {
         birth.extend(plan.erasures.then(crate::visits::birth));
         birth.extend(plan.processors.then(processors::deploy));
         birth.extend(plan.processors.then(crate::chain::birth).into_iter().flatten());
-        let (clients, subscribers) = if plan.origin {
+        let (clients, subscribers) = if plan.upstream {
             (users::bystanders(), Vec::new())
         } else if plan.connectors {
             (users::meters(), Vec::new())
@@ -434,7 +434,7 @@ impl World {
         if self.plan.connectors {
             self.after(300_000, Event::Produce);
         }
-        if self.plan.rolling || self.plan.context || self.plan.origin {
+        if self.plan.rolling || self.plan.context || self.plan.upstream {
             (0..PARTITIONS)
                 .for_each(|partition| self.after(600_000, Event::Backfill(PartitionId(partition))));
         }

@@ -171,18 +171,20 @@ impl World {
                     self.after(delay_us, Event::Arrives(to, Arrival::Heard(message)));
                 }
             }
-            Out::WorkReply(origin, reply) if origin.connection == JOBS => self.answer_job(origin, reply),
-            Out::WorkReply(origin, reply) => self.answer_call(node, origin.tag, reply),
-            // The put of a dead letter.
-            Out::Reply { origin, answer, .. } if origin.connection == CONNECTORS => {
-                self.answer_call(node, origin.tag, answer.map(|_| Default::default()));
+            Out::WorkReply(reply_to, reply) if reply_to.connection == JOBS => {
+                self.answer_job(reply_to, reply)
             }
-            Out::Reply { origin, answer, at_once, is_early } => {
-                self.check_reply(node, origin, &answer, is_early)?;
-                return self.reply(node, origin, answer, at_once);
+            Out::WorkReply(reply_to, reply) => self.answer_call(node, reply_to.tag, reply),
+            // The put of a dead letter.
+            Out::Reply { reply_to, answer, .. } if reply_to.connection == CONNECTORS => {
+                self.answer_call(node, reply_to.tag, answer.map(|_| Default::default()));
+            }
+            Out::Reply { reply_to, answer, at_once, is_early } => {
+                self.check_reply(node, reply_to, &answer, is_early)?;
+                return self.reply(node, reply_to, answer, at_once);
             }
             // The call of a dead letter times out, and is made again.
-            Out::Forward(forward) if forward.request.origin.connection == CONNECTORS => {}
+            Out::Forward(forward) if forward.request.reply_to.connection == CONNECTORS => {}
             Out::Forward(forward) => self.forward(node, forward),
             Out::Published { partition, entry } => {
                 self.say(|| format!("node {node} commits {} of partition {partition}", entry.position));

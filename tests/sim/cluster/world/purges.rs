@@ -18,7 +18,7 @@ impl World {
     /// The operator's turn. Two of three seeds have no purges, so that their logs grow long.
     pub(super) fn purge(&mut self) -> Verdict {
         let purge = self.control.latest().purge.clone();
-        if purge.is_pending() {
+        if purge.is_running() {
             self.order(Command::EnforcePurge(purge.begun()));
         }
         let purges = self.plan.durable && !self.plan.only_moves && self.seed % 3 == 1;
@@ -42,7 +42,7 @@ impl World {
         let purge = &self.control.latest().purge;
         // The catalog lists the map of a purge from its beginning, but the idempotency keys of that map keep
         // their rows until it is enforced.
-        if self.plan.keyed && purge.is_pending() {
+        if self.plan.keyed && purge.is_running() {
             return Ok(());
         }
         // A loss may bring a removed row back.

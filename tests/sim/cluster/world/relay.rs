@@ -52,7 +52,7 @@ impl World {
             Arrival::Ordered(channel) => self.receive_ordered(*channel),
             Arrival::Passed(Batch { number, from, .. }) => self.lose(*from, *number),
             Arrival::Forwarded { from, forwarded, .. } => {
-                self.lose_forwarded(*from, forwarded.request.origin.tag);
+                self.lose_forwarded(*from, forwarded.request.reply_to.tag);
             }
             _ => {}
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use embergrid_base::session::{Identity, SessionSecret};
 use embergrid_core::{
-    partition::{Origin, Outcome},
+    partition::{Outcome, ReplyTo},
     worker::{Input, Primaries},
 };
 use embergrid_types::{Error, NodeId, SessionId};
@@ -121,8 +121,8 @@ impl World {
         if op.keyed_until_us.is_some_and(|until_us| until_us < self.now_us) {
             return self.pay(node, slot, Err(Error::unavailable("its client has given up")));
         }
-        let origin = Origin { connection: 0, tag: slot };
-        match op.request(origin, frame.session, frame.acknowledged_below) {
+        let reply_to = ReplyTo { connection: 0, tag: slot };
+        match op.request(reply_to, frame.session, frame.acknowledged_below) {
             Some(request) => process.post(Input::Request(partition, Box::new(request))),
             None => {
                 let read = Read { slot, partition, map: op.draft.map, key: op.draft.key };
@@ -135,7 +135,7 @@ impl World {
     pub(super) fn reply(
         &mut self,
         node: NodeId,
-        origin: Origin,
+        reply_to: ReplyTo,
         answer: Result<Outcome, Error>,
         at_once: bool,
     ) -> Verdict {
@@ -143,7 +143,7 @@ impl World {
         if self.plan.only_moves && !self.is_calm {
             moves::check(answer.as_ref().err())?;
         }
-        self.pay(node, origin.tag, answer.map(What::Written));
+        self.pay(node, reply_to.tag, answer.map(What::Written));
         Ok(())
     }
 

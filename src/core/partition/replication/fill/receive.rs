@@ -103,7 +103,8 @@ impl Receiver {
 
         match part {
             Part::Begin { .. } | Part::Resume { .. } | Part::Shipped { .. } => return None,
-            Part::Rows { map, .. } if Mutant::CopyLacksMarks.is_on() && map == map.marks() => {}
+            Part::Rows { map, .. }
+                if Mutant::CopyLacksDeliveryWatermarks.is_on() && map == map.delivery_watermarks() => {}
             Part::Rows { map, rows } => self.install(map, rows, state),
             Part::Ended(_) if Mutant::CopyLacksEnded.is_on() => {}
             Part::Ended(sessions) => {

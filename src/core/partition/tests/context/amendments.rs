@@ -8,7 +8,7 @@ use super::{
     decisions::{MODEL, binding},
     *,
 };
-use crate::partition::{JobBatch, JobWork, Origin, Ticket};
+use crate::partition::{JobBatch, JobWork, ReplyTo, Ticket};
 
 pub(crate) const LISTED: &str = "[[context.lookups]]\nname = 'listed'\nmap = 'plain'\nkey = 'shop'\n";
 
@@ -28,7 +28,7 @@ impl Payments {
         let keys = vec![about("a1", Op::SetTtl { ttl: None }).key];
         let map = self.bench.core.view().maps[&PAYMENTS].clone();
         let work = JobWork::Update(JobId(1), keys);
-        [self.input(Input::Job(JobBatch { origin: Origin::default(), map, work })), self.settle()].concat()
+        [self.input(Input::Job(JobBatch { reply_to: ReplyTo::default(), map, work })), self.settle()].concat()
     }
 
     pub(super) fn is_stale(&self, column: &str) -> bool {

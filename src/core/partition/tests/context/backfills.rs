@@ -14,7 +14,7 @@ use crate::{
         seed::send_events,
         tests::{Recorder, finish},
     },
-    partition::{Barrier, JobBatch, JobWork, Origin, ReplayMode, Ttl, WorkReply},
+    partition::{Barrier, JobBatch, JobWork, ReplayMode, ReplyTo, Ttl, WorkReply},
     store::TableReader,
 };
 
@@ -33,7 +33,7 @@ impl Payments {
 
     fn job_input(&self, work: JobWork) -> Input {
         let map = View::compile(&self.bench.catalog).unwrap().maps[&PAYMENTS].clone();
-        Input::Job(JobBatch { origin: Origin::default(), map, work })
+        Input::Job(JobBatch { reply_to: ReplyTo::default(), map, work })
     }
 
     fn horizons(&mut self) -> Horizons {

@@ -5,7 +5,7 @@ use embergrid_definitions::rolling::RowId;
 use embergrid_types::{Epoch, JoinId, NodeId};
 
 use super::*;
-use crate::partition::{JobBatch, JobWork, Origin, Read};
+use crate::partition::{JobBatch, JobWork, Read, ReplyTo};
 
 impl Payments {
     /// The read of a payment at another primary of this partition, which is never delivered.
@@ -176,7 +176,7 @@ fn only_an_event_that_its_source_does_not_confirm_times_out() {
 }
 
 #[test]
-fn a_pending_event_makes_no_other_too_late() {
+fn a_announced_event_makes_no_other_too_late() {
     let mut map = Payments::new(&[ROLLING, SALES]);
     map.answer_to(*Payments::void_read("a1", &[("time", at(-1))]));
     map.answer_to(*Payments::void_read("b1", &[("time", at(30_000))]));
@@ -202,7 +202,7 @@ fn a_full_target_answers_no_read_that_it_could_not_count() {
 }
 
 #[test]
-fn the_pending_events_of_a_forgotten_entity_begin_its_next_window_state() {
+fn the_announced_events_of_a_forgotten_entity_begin_its_next_window_state() {
     let mut map = Payments::new(&[ROLLING, SALES]);
     map.pay("a1", &[]);
     let delivery = map.append("b1");
@@ -210,7 +210,7 @@ fn the_pending_events_of_a_forgotten_entity_begin_its_next_window_state() {
     let entities = vec![Key::new(KeyRef::Bytes(b"s"), None).unwrap()];
     let work = JobWork::Forget { ids: vec![PAYMENTS.section(0)], entities, idle_since: None };
     let view = map.bench.core.view().maps[&PAYMENTS].clone();
-    map.input(Input::Job(JobBatch { origin: Origin::default(), map: view, work }));
+    map.input(Input::Job(JobBatch { reply_to: ReplyTo::default(), map: view, work }));
     assert_eq!(map.counted(), Some(1));
     map.receive(delivery);
     assert_eq!(map.counted(), Some(1));

@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 
-use embergrid_api::resource::{Resource, Source, toml_file};
+use embergrid_api::resource::{Resource, ResourceFile, toml_file};
 use embergrid_base::row::Kind;
 use embergrid_catalog::{Action, Catalog, ChangeSet, Command, Founding, Map, Need, Node, kind_named};
 use embergrid_types::{Class, NodeId, Result, Timestamp};
@@ -86,7 +86,7 @@ fn defined() -> Catalog {
 }
 
 fn parse(text: &str) -> Result<ChangeSet> {
-    ChangeSet::parse(&[Source { place: "g.toml".into(), text: text.into() }], None)
+    ChangeSet::parse(&[ResourceFile { place: "g.toml".into(), text: text.into() }], None)
 }
 
 /// Applies a document, and returns the consequences that are announced.

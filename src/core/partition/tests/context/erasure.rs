@@ -11,13 +11,13 @@ use embergrid_types::{Backoff, CatalogVersion, Epoch, Error, NodeId, Now, Result
 use parking_lot::Mutex;
 
 use super::{
-    origins::{FIRST_AMOUNT, LAST_SHOP},
+    provenance::{FIRST_AMOUNT, LAST_SHOP},
     *,
 };
 use crate::{
     binding::{Compiled, Scores},
-    job::{EventPage, EventQuery, Host, Pass, Pending, WantedRow, tests::finish},
-    partition::{Barrier, JobBatch, JobWork, MapView, Origin, Ticket, WorkReply},
+    job::{EventPage, EventQuery, Host, HostFuture, Pass, WantedRow, tests::finish},
+    partition::{Barrier, JobBatch, JobWork, MapView, ReplyTo, Ticket, WorkReply},
     store::Reader,
 };
 
@@ -34,7 +34,7 @@ impl Host for Node {
         self.0.lock().bench.now()
     }
 
-    fn sleep(&self, _: &mut Backoff) -> Pending<'_, ()> {
+    fn sleep(&self, _: &mut Backoff) -> HostFuture<'_, ()> {
         let map = &mut *self.0.lock();
         map.settle();
         map.wait_until(map.bench.now_us / 1_000 + 100);
@@ -45,12 +45,12 @@ impl Host for Node {
         Ok(self.0.lock().bench.core.reader())
     }
 
-    fn submit(&self, _: PartitionId, map: Arc<MapView>, work: JobWork) -> Pending<'_, WorkReply> {
+    fn submit(&self, _: PartitionId, map: Arc<MapView>, work: JobWork) -> HostFuture<'_, WorkReply> {
         let now = self.now();
         let mut effects = Vec::new();
         self.0.lock().bench.core.handle(
             now,
-            Input::Job(JobBatch { origin: Origin::default(), map, work }),
+            Input::Job(JobBatch { reply_to: ReplyTo::default(), map, work }),
             &mut effects,
         );
         // The reply to an amendment waits for the delivery of its events.
@@ -67,7 +67,7 @@ impl Host for Node {
         }
     }
 
-    fn has_purged(&self, _: CatalogVersion) -> Pending<'_, bool> {
+    fn has_purged(&self, _: CatalogVersion) -> HostFuture<'_, bool> {
         Box::pin(ready(Ok(true)))
     }
 
@@ -77,16 +77,16 @@ impl Host for Node {
         map.apply(Command::Job(job, JobChange::Progress(round, vec![part]), Timestamp(0)));
     }
 
-    fn barrier(&self, partition: PartitionId, map: MapId, barrier: Barrier) -> Pending<'_, WorkReply> {
+    fn barrier(&self, partition: PartitionId, map: MapId, barrier: Barrier) -> HostFuture<'_, WorkReply> {
         let view = View::compile(&self.0.lock().bench.catalog).unwrap();
         self.submit(partition, view.maps[&map].clone(), JobWork::Barrier(barrier))
     }
 
-    fn pull_events(&self, _: PartitionId, _: EventQuery) -> Pending<'_, EventPage> {
+    fn pull_events(&self, _: PartitionId, _: EventQuery) -> HostFuture<'_, EventPage> {
         unreachable!()
     }
 
-    fn read_rows<'a>(&'a self, _: &'a [WantedRow]) -> Pending<'a, Vec<Option<Record>>> {
+    fn read_rows<'a>(&'a self, _: &'a [WantedRow]) -> HostFuture<'a, Vec<Option<Record>>> {
         Box::pin(ready(Ok(Vec::new())))
     }
 
@@ -147,7 +147,7 @@ impl Payments {
         let tables = view.plans().map(|(id, _)| id.window_states()).chain([
             PAYMENTS,
             PAYMENTS.outbox(),
-            PAYMENTS.marks(),
+            PAYMENTS.delivery_watermarks(),
         ]);
         let mut records =
             tables.flat_map(|table| reader.read_table(table, |table| table.rows(), || 0).unwrap_or_default());
@@ -312,7 +312,7 @@ fn a_key_that_only_reads_windows_is_an_entity_too() {
 }
 
 #[test]
-fn a_void_pending_event_shows_its_value_to_no_later_row() {
+fn a_void_announced_event_shows_its_value_to_no_later_row() {
     let [mut lost, mut map] = [(); 2].map(|()| Payments::new(&[ROLLING, FIRST_AMOUNT]));
     lost.request(lost.payment("a1", PutMode::Always, &[SECRET_AMOUNT]));
     map.receive(lost.intercept());
@@ -351,7 +351,7 @@ fn scores_stay_and_nothing_quotes_the_value() {
 }
 
 #[test]
-fn nothing_quotes_a_value_whose_origin_a_recompute_has_dropped() {
+fn nothing_quotes_a_value_whose_provenance_a_recompute_has_dropped() {
     check_quotes(|map| map.recompute_without("a1"));
 }
 
@@ -384,7 +384,7 @@ fn check_quotes(before_erasure: impl FnOnce(Payments) -> Payments) {
 }
 
 #[test]
-fn a_recompute_leaves_no_copy_without_its_origin() {
+fn a_recompute_leaves_no_copy_without_its_provenance() {
     let mut map =
         Payments::new(&["computed = [{ name = 'same', expr = 'first + 0' }]\n", ROLLING, FIRST_AMOUNT]);
     map.pay("a1", &[SECRET_AMOUNT]);
@@ -397,7 +397,7 @@ fn a_recompute_leaves_no_copy_without_its_origin() {
 fn the_log_is_purged_also_if_the_map_is_dropped_meanwhile() {
     let mut map = Payments::new(&[]).start_erasure("card", "a");
     map.apply(Command::delete("map", "payments"));
-    assert!(map.catalog().purge.is_pending());
+    assert!(map.catalog().purge.is_running());
 }
 
 #[test]

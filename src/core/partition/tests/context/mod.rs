@@ -12,15 +12,15 @@ mod deliveries;
 mod erasure;
 mod labels;
 mod long_lookups;
-mod origins;
 mod pending;
+mod provenance;
+mod ranks;
 mod read_by;
 mod reads;
 mod reasons;
 mod recompile;
 mod reversals;
 mod stored_events;
-mod turns;
 
 use std::sync::Arc;
 

@@ -4,7 +4,7 @@ use embergrid_types::{CatalogVersion, Class, Offset, SplitId};
 
 use super::{sources::replies, *};
 use crate::partition::{
-    BatchReply, Origin, RecordOp, Replacement, ReplacementKind, SourceBatch, SourceRecord, SplitRange,
+    BatchReply, RecordOp, Replacement, ReplacementKind, ReplyTo, SourceBatch, SourceRecord, SplitRange,
     SplitView,
     view::sources::{OnDelete, SourceRules},
 };
@@ -21,7 +21,7 @@ fn open(mut map: Payments) -> Payments {
         let rules = if view.maps[&PAYMENTS].map.is_event_map() {
             SourceRules { on_delete: OnDelete::Ignore, ..SourceRules::default() }
         } else {
-            SourceRules { marks_as: Some(source), ..SourceRules::default() }
+            SourceRules { tags_as: Some(source), ..SourceRules::default() }
         };
         let rules = Arc::new(rules);
         view.splits.insert(
@@ -39,7 +39,7 @@ fn send(map: &mut Payments, split: SplitId, offset: u64, row: &str, op: RecordOp
     let upto = Offset::new(offset);
     let ranges = vec![SplitRange { split, after: Offset::ZERO, upto }];
     let records = vec![SourceRecord::new(split, upto, remove(row).key, op)];
-    let input = Input::Source(Origin::default(), SourceBatch { resource_version: 1, ranges, records });
+    let input = Input::Source(ReplyTo::default(), SourceBatch { resource_version: 1, ranges, records });
     let taken = |reply| if let BatchReply::Taken { records, .. } = reply { records } else { panic!("a gap") };
     Some(replies(&mut map.bench, input).pop()?.map(taken))
 }
@@ -119,7 +119,7 @@ fn a_refresh_keeps_the_expiry_and_rewrites_only_a_changed_row() {
             (now.expires_at(), now.row_version() == first.row_version()),
             (first.expires_at(), is_same)
         );
-        assert_ne!(now.source_mark(), first.source_mark());
+        assert_ne!(now.source_tag(), first.source_tag());
     }
 }
 

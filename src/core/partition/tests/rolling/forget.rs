@@ -1,7 +1,7 @@
 //! Rule 33: window states are dropped on request, and not for a lack of the time.
 
 use super::*;
-use crate::partition::{JobBatch, JobWork, Origin, replica::window_states::entity_of};
+use crate::partition::{JobBatch, JobWork, ReplyTo, replica::window_states::entity_of};
 
 impl Payments {
     fn forget(&mut self, rows: &[&str], idle_since_ms: Option<i64>) -> Vec<String> {
@@ -12,7 +12,7 @@ impl Payments {
             idle_since: idle_since_ms.map(|ms| Timestamp(WALL + ms)),
         };
         let map = self.view().maps[&PAYMENTS].clone();
-        self.input(Input::Job(JobBatch { origin: Origin::default(), map, work }))
+        self.input(Input::Job(JobBatch { reply_to: ReplyTo::default(), map, work }))
     }
 }
 
@@ -46,6 +46,6 @@ fn no_window_state_is_restored_while_the_time_is_unknown() {
     map.bench.knows_time = false;
     let view = map.view().maps[&PAYMENTS].clone();
     let work = JobWork::RestoreWindowStates(PAYMENTS, Vec::new());
-    let lines = map.input(Input::Job(JobBatch { origin: Origin::default(), map: view, work }));
+    let lines = map.input(Input::Job(JobBatch { reply_to: ReplyTo::default(), map: view, work }));
     assert!(matches!(&lines[..], [line] if line.starts_with("unavailable")), "{lines:?}");
 }

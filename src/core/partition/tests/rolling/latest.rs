@@ -1,7 +1,7 @@
 //! Rule 101: the latest map has the newest event of each entity, and flags its silence.
 
 use super::*;
-use crate::partition::{Change, JobBatch, JobWork, Origin, replica::window_states::entity_of};
+use crate::partition::{Change, JobBatch, JobWork, ReplyTo, replica::window_states::entity_of};
 
 const NEWEST: MapId = MapId(4);
 const LATEST: &str = "[rolling.latest]\nmap = 'newest'\ncolumns = ['amount', 'risk']\nsilent_after = '1s'\n";
@@ -167,7 +167,7 @@ fn an_entity_that_is_forgotten_by_name_loses_its_latest_row() {
         let entities = vec![entity_of(&remove("a1").key).unwrap()];
         let work = JobWork::Forget { ids: vec![PAYMENTS], entities, idle_since };
         let view = map.view().maps[&PAYMENTS].clone();
-        map.input(Input::Job(JobBatch { origin: Origin::default(), map: view, work }));
+        map.input(Input::Job(JobBatch { reply_to: ReplyTo::default(), map: view, work }));
         assert_eq!(map.card("a"), expected);
     }
 }

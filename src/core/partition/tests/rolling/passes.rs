@@ -13,8 +13,8 @@ use parking_lot::Mutex;
 use super::*;
 use crate::{
     binding::{Compiled, Scores},
-    job::{EventPage, EventQuery, Host, Pass, Pending, WantedRow, tests::Recorder},
-    partition::{Barrier, JobBatch, JobWork, MapView, Origin, WorkReply},
+    job::{EventPage, EventQuery, Host, HostFuture, Pass, WantedRow, tests::Recorder},
+    partition::{Barrier, JobBatch, JobWork, MapView, ReplyTo, WorkReply},
     store::{Reader, TableReader},
 };
 
@@ -39,7 +39,7 @@ impl Host for Relay {
         *self.now.lock()
     }
 
-    fn sleep(&self, _: &mut Backoff) -> Pending<'_, ()> {
+    fn sleep(&self, _: &mut Backoff) -> HostFuture<'_, ()> {
         self.now.lock().mono_us += 1_000_000;
         Box::pin(ready(Ok(())))
     }
@@ -48,22 +48,22 @@ impl Host for Relay {
         Ok(self.reader.clone())
     }
 
-    fn submit(&self, _: PartitionId, _: Arc<MapView>, work: JobWork) -> Pending<'_, WorkReply> {
+    fn submit(&self, _: PartitionId, _: Arc<MapView>, work: JobWork) -> HostFuture<'_, WorkReply> {
         *self.request.lock() = Some(work);
         Box::pin(poll_fn(|_| self.reply.lock().take().map_or(Poll::Pending, Poll::Ready)))
     }
 
-    fn barrier(&self, partition: PartitionId, _: MapId, barrier: Barrier) -> Pending<'_, WorkReply> {
+    fn barrier(&self, partition: PartitionId, _: MapId, barrier: Barrier) -> HostFuture<'_, WorkReply> {
         self.submit(partition, self.map.clone(), JobWork::Barrier(barrier))
     }
 
-    fn pull_events(&self, _: PartitionId, query: EventQuery) -> Pending<'_, EventPage> {
+    fn pull_events(&self, _: PartitionId, query: EventQuery) -> HostFuture<'_, EventPage> {
         Box::pin(ready(
             query.page(&self.map, self.reader.read_table(PAYMENTS, TableReader::rows, || 0).unwrap()),
         ))
     }
 
-    fn read_rows<'a>(&'a self, _: &'a [WantedRow]) -> Pending<'a, Vec<Option<Record>>> {
+    fn read_rows<'a>(&'a self, _: &'a [WantedRow]) -> HostFuture<'a, Vec<Option<Record>>> {
         Box::pin(ready(Ok(Vec::new())))
     }
 
@@ -75,7 +75,7 @@ impl Host for Relay {
         unreachable!()
     }
 
-    fn has_purged(&self, _: CatalogVersion) -> Pending<'_, bool> {
+    fn has_purged(&self, _: CatalogVersion) -> HostFuture<'_, bool> {
         unreachable!()
     }
 
@@ -126,7 +126,7 @@ impl Payments {
     /// Hands the next request of a pass to the primary.
     pub(super) fn step(&mut self, pass: &mut Running) {
         let Some(work) = pass.host.request.lock().take() else { return };
-        let batch = JobBatch { origin: Origin::default(), map: pass.host.map.clone(), work };
+        let batch = JobBatch { reply_to: ReplyTo::default(), map: pass.host.map.clone(), work };
         let reply = self.effects(Input::Job(batch)).into_iter().find_map(|effect| match effect {
             Effect::WorkReply(_, reply) => Some(reply),
             _ => None,

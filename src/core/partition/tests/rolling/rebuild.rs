@@ -5,7 +5,7 @@ use embergrid_catalog::{JobPart, JobStage, JobTask, RebuildScope};
 use super::{passes::Running, *};
 use crate::{
     job::Pass,
-    partition::{JobBatch, JobWork, Origin},
+    partition::{JobBatch, JobWork, ReplyTo},
 };
 
 impl Payments {
@@ -96,7 +96,7 @@ fn an_entity_that_is_forgotten_meanwhile_stays_so_and_the_pass_goes_on() {
     let entities = vec![Key::new(KeyRef::Bytes(b"a"), None).unwrap()];
     let work = JobWork::Forget { ids: vec![PAYMENTS], entities, idle_since: None };
     map.input(Input::Job(JobBatch {
-        origin: Origin::default(),
+        reply_to: ReplyTo::default(),
         map: map.view().maps[&PAYMENTS].clone(),
         work,
     }));

@@ -12,7 +12,9 @@ use crate::{
         seed::send_events,
         tests::{Recorder, finish},
     },
-    partition::{Barrier, Cause, JobBatch, JobWork, MapView, Mark, Origin, ReplayMode, WorkReply},
+    partition::{
+        Barrier, BarrierPosition, Cause, JobBatch, JobWork, MapView, ReplayMode, ReplyTo, WorkReply,
+    },
 };
 
 /// Counts the payments of the same amount, whatever their cards.
@@ -56,7 +58,7 @@ impl Payments {
 
     /// Submits a step. Returns its reply, unless that waits for a delivery.
     fn submit(&mut self, work: JobWork) -> Option<Result<WorkReply>> {
-        let batch = JobBatch { origin: Origin::default(), map: self.map_view(), work };
+        let batch = JobBatch { reply_to: ReplyTo::default(), map: self.map_view(), work };
         self.effects(Input::Job(batch)).into_iter().find_map(|effect| match effect {
             Effect::WorkReply(_, reply) => Some(reply),
             _ => None,
@@ -68,8 +70,8 @@ impl Payments {
     }
 
     /// None if its condition does not hold.
-    fn barrier(&mut self, barrier: Barrier) -> Option<Mark> {
-        self.submit(JobWork::Barrier(barrier))?.and_then(WorkReply::into_mark).ok()
+    fn barrier(&mut self, barrier: Barrier) -> Option<BarrierPosition> {
+        self.submit(JobWork::Barrier(barrier))?.and_then(WorkReply::into_position).ok()
     }
 
     fn seed(&mut self, added: &[String]) -> Vec<JobWork> {
@@ -312,6 +314,6 @@ fn a_seed_sends_no_events_to_a_full_node() {
     map.apply(payments(&with_peers()));
     map.input(Input::FullPartitions(Arc::new([(PartitionId(0), NodeId(9))].into())));
     let work = map.seed(&[]).remove(0);
-    let batch = JobBatch { origin: Origin::default(), map: map.map_view(), work };
+    let batch = JobBatch { reply_to: ReplyTo::default(), map: map.map_view(), work };
     assert_eq!(map.input(Input::Job(batch)), [Class::Overloaded.name()]);
 }

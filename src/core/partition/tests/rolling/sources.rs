@@ -10,7 +10,7 @@ use super::{
     *,
 };
 use crate::partition::{
-    BatchReply, Origin, RecordCounts, RecordOp, SourceBatch, SourceRecord, SplitRange, SplitView, Watermark,
+    BatchReply, RecordCounts, RecordOp, ReplyTo, SourceBatch, SourceRecord, SplitRange, SplitView, Watermark,
     WorkReply,
 };
 
@@ -30,13 +30,13 @@ fn batch(after: u64, upto: u64, requests: Vec<Request>) -> Input {
     let record = |(request, offset): (Request, u64)| {
         let op = if let Op::Put { value, .. } = request.op { RecordOp::Put(value) } else { RecordOp::Remove };
         SourceRecord {
-            turns: request.turns,
+            ranks: request.ranks,
             ..SourceRecord::new(SPLIT, Offset::new(offset), request.key, op)
         }
     };
     let ranges = vec![SplitRange { split: SPLIT, after: Offset::new(after), upto: Offset::new(upto) }];
     let records = requests.into_iter().zip(after + 1..).map(record).collect();
-    Input::Source(Origin::default(), SourceBatch { resource_version: 1, ranges, records })
+    Input::Source(ReplyTo::default(), SourceBatch { resource_version: 1, ranges, records })
 }
 
 fn watermark(bench: &Bench) -> u64 {
@@ -128,7 +128,7 @@ fn records_and_a_clients_event_of_one_entity_keep_the_order_of_their_admission()
 }
 
 #[test]
-fn a_second_record_of_a_key_and_a_removal_wait_for_their_turn() {
+fn a_second_record_of_a_key_and_a_removal_wait_for_their_predecessors() {
     let mut bench = cards();
     let requests = vec![bench::card(0, "a", 1.0), bench::card(0, "a", 2.0), bench::remove(0, "a", None)];
     assert_eq!(replies(&mut bench, batch(0, 3, requests)), []);

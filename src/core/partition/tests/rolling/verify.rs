@@ -4,7 +4,7 @@ use embergrid_api::report::verification::Check;
 use embergrid_catalog::{Findings, JobStage, JobTask, RebuildScope};
 
 use super::{passes::Running, *};
-use crate::partition::{JobBatch, JobWork, Origin, Rebuild, RebuiltState};
+use crate::partition::{JobBatch, JobWork, Rebuild, RebuiltState, ReplyTo};
 
 impl Payments {
     fn begin_verification(&mut self, stage: JobStage, sample: f64) -> Running {
@@ -30,7 +30,7 @@ impl Payments {
         let swap = JobWork::Swap { rebuild: rebuild.clone(), states, allowance: 0 };
         for work in [JobWork::OpenJournal(rebuild.clone()), swap] {
             let map = self.view().maps[&PAYMENTS].clone();
-            self.effects(Input::Job(JobBatch { origin: Origin::default(), map, work }));
+            self.effects(Input::Job(JobBatch { reply_to: ReplyTo::default(), map, work }));
         }
     }
 }

@@ -11,8 +11,8 @@ use smallvec::SmallVec;
 
 use crate::partition::{
     commit::{admission::Cost, log_writer::NewEntry},
-    delivery::turns::skip_turns,
-    messages::{effect::Effect, reply::PendingReply},
+    delivery::ranks::skip_ranks,
+    messages::{effect::Effect, reply::HeldReply},
     replica::entry::Answered,
     request::Request,
     write::{WritePath, append::Completion, operation::Operation},
@@ -31,9 +31,9 @@ impl WritePath<'_> {
         let Some(id) = op.request.id.take() else { return };
 
         self.log.state.sessions.release(id);
-        for origin in op.retries.drain(..) {
+        for reply_to in op.retries.drain(..) {
             let error = Error::unavailable("an earlier attempt of the write was refused").hint("retry");
-            effects.push(Effect::Reply { origin, answer: Err(error) });
+            effects.push(Effect::Reply { reply_to, answer: Err(error) });
         }
     }
 
@@ -53,7 +53,7 @@ impl WritePath<'_> {
         }
 
         // Later rows of the request's batch must not wait for the ranks that it has left unused.
-        skip_turns(&mut op.request.turns, |_| false, self.log.env, effects);
+        skip_ranks(&mut op.request.ranks, |_| false, self.log.env, effects);
 
         // A missed deadline is final for a session, which gives the request up. A client with an idempotency
         // key retries even that.
@@ -61,7 +61,7 @@ impl WritePath<'_> {
         let is_retried =
             answer.as_ref().is_err_and(|error| !error.is_final() || (is_keyed && error.is_transient()));
 
-        let Request { origin, id, acknowledged_below, fingerprint, .. } = *op.request;
+        let Request { reply_to, id, acknowledged_below, fingerprint, .. } = *op.request;
         let answered = match id {
             None => None,
             Some(id) if is_retried => {
@@ -75,12 +75,12 @@ impl WritePath<'_> {
             }
         };
 
-        let mut replies: SmallVec<[PendingReply; 1]> = SmallVec::new();
+        let mut replies: SmallVec<[HeldReply; 1]> = SmallVec::new();
         for &retry in &op.retries {
-            replies.push(PendingReply::Client(retry, answer.clone()));
+            replies.push(HeldReply::Client(retry, answer.clone()));
         }
-        replies.push(PendingReply::Client(origin, answer));
-        if Mutant::RefusesAtOnce.is_on() && matches!(replies[0], PendingReply::Client(_, Err(_))) {
+        replies.push(HeldReply::Client(reply_to, answer));
+        if Mutant::RefusesAtOnce.is_on() && matches!(replies[0], HeldReply::Client(_, Err(_))) {
             for reply in replies.drain(..) {
                 reply.send(effects);
             }
@@ -90,7 +90,7 @@ impl WritePath<'_> {
             // There is nothing to append. But the answer may rest on uncommitted entries: a conflict, for
             // example, must not reveal a write that a failover could still drop (rule 7).
             for reply in replies {
-                self.log.head.pending.reply_after_all(reply, effects);
+                self.log.head.uncommitted.reply_after_all(reply, effects);
             }
         } else {
             let cost = Some(Cost::of(&op.request));

@@ -36,7 +36,7 @@ use crate::{
             source_batch::{RecordCounts, RecordOp, SourceBatch, SourceRecord, is_refusal},
         },
         replica::entry::Changes,
-        request::{OpId, Origin},
+        request::{OpId, ReplyTo},
         view::{View, sources::SourceRules},
         write::{WritePath, append::Completion, operation::Operation, policy::Issuer, wake::Wake},
     },
@@ -49,7 +49,7 @@ pub(crate) struct Ingestion {
     /// The batches that run. No two share a split or a reply address.
     pub(crate) running: Vec<Run>,
     /// The batches that wait until they may run, with their reply addresses.
-    pub(crate) queued: VecDeque<(Origin, SourceBatch)>,
+    pub(crate) queued: VecDeque<(ReplyTo, SourceBatch)>,
     /// Whether a record or a batch has ended, which may unblock another batch.
     pub(crate) has_progressed: bool,
     /// The unfinished sweeps of resyncs, which outlive their batches.
@@ -60,12 +60,12 @@ pub(crate) struct Ingestion {
 #[derive(Debug)]
 pub(crate) struct Run {
     /// The reply address. The operations of its records carry it too, and find their batch by it.
-    pub(crate) origin: Origin,
+    pub(crate) reply_to: ReplyTo,
     pub(crate) batch: SourceBatch,
     pub(crate) map: MapId,
     pub(crate) rules: Arc<SourceRules>,
     /// Whether any record has ranks, which order its context reads among those of other records (rule 93).
-    pub(crate) has_turns: bool,
+    pub(crate) has_ranks: bool,
     /// The watermark of each range before the batch.
     pub(crate) watermarks: SmallVec<[Offset; 4]>,
     /// The index of the next record to admit.
@@ -113,7 +113,7 @@ impl Ingestion {
 
     /// The record with this index in the batch of an operation, and the rules of its source.
     pub(crate) fn record(&self, op: &Operation, index: u32) -> (&SourceRecord, &SourceRules) {
-        let run = self.running.iter().find(|run| run.origin == op.request.origin);
+        let run = self.running.iter().find(|run| run.reply_to == op.request.reply_to);
         let run = run.expect("a batch outlives its records");
         (&run.batch.records[index as usize], &run.rules)
     }
@@ -135,13 +135,13 @@ impl Ingestion {
 
     /// The batch to which the operation of a record belongs.
     fn run_of(&mut self, record: &Operation) -> &mut Run {
-        let run = self.running.iter_mut().find(|run| run.origin == record.request.origin);
+        let run = self.running.iter_mut().find(|run| run.reply_to == record.request.reply_to);
         run.expect("a batch outlives its records")
     }
 
     /// Whether no earlier record of its batch is parked.
     pub(crate) fn is_next(&self, record: &Operation) -> bool {
-        let run = self.running.iter().find(|run| run.origin == record.request.origin);
+        let run = self.running.iter().find(|run| run.reply_to == record.request.reply_to);
         match run.and_then(|run| run.waiting.front()) {
             Some(first) => record.id == Some(*first) || Mutant::AppendsAsScored.is_on(),
             None => true,
@@ -170,8 +170,8 @@ impl Ingestion {
     }
 
     /// The reply addresses of all batches that have no reply yet.
-    pub(crate) fn origins(&self) -> impl Iterator<Item = Origin> {
-        self.running.iter().map(|run| run.origin).chain(self.queued.iter().map(|(origin, _)| *origin))
+    pub(crate) fn reply_addresses(&self) -> impl Iterator<Item = ReplyTo> {
+        self.running.iter().map(|run| run.reply_to).chain(self.queued.iter().map(|(reply_to, _)| *reply_to))
     }
 }
 
@@ -268,9 +268,10 @@ impl WritePath<'_> {
         // The record becomes a dead letter, but the upstream table still has its row. So the stored row gets
         // the new source tag, or a resync would sweep it away (rule 98).
         if is_refusal(&error)
-            && let Some(mark) = run.rules.mark(record.split)
+            && let Some(source_tag) = run.rules.source_tag(record.split)
             && !Mutant::SweepsRefusedRows.is_on()
-            && let Some(kept) = keep_row(run.map, self.log.latest_by_key(run.map, record.key.packed()), mark)
+            && let Some(kept) =
+                keep_row(run.map, self.log.latest_by_key(run.map, record.key.packed()), source_tag)
         {
             self.log.append(NewEntry::of(kept), effects);
         }

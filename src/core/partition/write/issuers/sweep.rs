@@ -14,7 +14,7 @@ use embergrid_types::{Key, MapId, Seq};
 
 use crate::{
     partition::{commit::log_writer::LogWriter, replica::entry::Change},
-    store::{Parts, Record, SourceMark},
+    store::{Parts, Record, SourceTag},
 };
 
 /// The work at which a step ends, in rows scanned. A shard is always scanned whole.
@@ -29,7 +29,7 @@ const BYTES_PER_WORK: usize = 256;
 pub(crate) struct Sweep {
     map: MapId,
     /// The source tag of the resync's own split.
-    mark: SourceMark,
+    source_tag: SourceTag,
     /// The last entry that may have put a row of an older split. The scan reads the store, which has that row
     /// only after the commit, so it waits until then.
     barrier: Seq,
@@ -52,8 +52,8 @@ pub(crate) enum SweepAction {
 
 impl Sweep {
     /// Begins a sweep. No record of an older split may be under way.
-    pub(crate) fn new(map: MapId, mark: SourceMark, log: &LogWriter<'_>) -> Self {
-        Sweep { map, mark, barrier: log.head.seq, next_shard: 0, candidates: Vec::new(), work: 0 }
+    pub(crate) fn new(map: MapId, source_tag: SourceTag, log: &LogWriter<'_>) -> Self {
+        Sweep { map, source_tag, barrier: log.head.seq, next_shard: 0, candidates: Vec::new(), work: 0 }
     }
 
     /// Scans until it finds a stale row, or until the step or the scan ends.
@@ -68,7 +68,7 @@ impl Sweep {
                 return SweepAction::Finish;
             };
             self.work += rows.len();
-            rows.retain(|row| is_stale(row, self.mark));
+            rows.retain(|row| is_stale(row, self.source_tag));
             self.candidates = rows;
             self.next_shard += 1;
         }
@@ -80,21 +80,21 @@ impl Sweep {
 
 /// Whether the source of this tag has put a row through an older split. The rows of other writers are never
 /// stale.
-pub(crate) fn is_stale(row: &Record, mark: SourceMark) -> bool {
-    match row.source_mark() {
-        Some(own) => own.precedes(mark),
+pub(crate) fn is_stale(row: &Record, source_tag: SourceTag) -> bool {
+    match row.source_tag() {
+        Some(own) => own.precedes(source_tag),
         None => Mutant::SweepsUnmarkedRows.is_on(),
     }
 }
 
 /// The change that saves a stale row from the sweep, by giving it this source tag and changing nothing else.
 /// `None` if there is no row, or it is not stale.
-pub(crate) fn keep_row(map: MapId, row: Option<Record>, mark: SourceMark) -> Option<Change> {
+pub(crate) fn keep_row(map: MapId, row: Option<Record>, source_tag: SourceTag) -> Option<Change> {
     let old = row?;
-    if !is_stale(&old, mark) {
+    if !is_stale(&old, source_tag) {
         return None;
     }
 
-    let new = Record::new(&Parts { source_mark: Some(mark), ..old.parts() });
+    let new = Record::new(&Parts { source_tag: Some(source_tag), ..old.parts() });
     Some(Change::Ttl { map, old, new })
 }

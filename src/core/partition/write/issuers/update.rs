@@ -23,7 +23,7 @@ use crate::{
         },
         messages::effect::Effect,
         replica::{entry::Change, job_position::JobPosition},
-        request::Origin,
+        request::ReplyTo,
         write::{WritePath, append::Completion, operation::Operation, policy::Issuer},
     },
     store::Record,
@@ -37,7 +37,7 @@ pub(crate) struct Updates(pub(crate) BTreeMap<JobId, Run>);
 #[derive(Debug)]
 pub(crate) struct Run {
     /// The reply address.
-    pub(crate) origin: Origin,
+    pub(crate) reply_to: ReplyTo,
     /// The keys that are yet to be visited.
     pub(crate) keys: std::vec::IntoIter<Key>,
     /// The job's position. It is ahead of the one in the log by the rows that have not changed, which may
@@ -66,8 +66,8 @@ impl Updates {
     }
 
     /// The reply addresses of all batches that have no reply yet.
-    pub(crate) fn origins(&self) -> impl Iterator<Item = Origin> {
-        self.0.values().map(|run| run.origin)
+    pub(crate) fn reply_addresses(&self) -> impl Iterator<Item = ReplyTo> {
+        self.0.values().map(|run| run.reply_to)
     }
 }
 

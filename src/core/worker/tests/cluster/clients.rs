@@ -6,7 +6,7 @@ use embergrid_types::{Class, Error, RequestId, RowVersion, SchemaId, SessionId};
 
 use super::{History, dice::Dice};
 use crate::partition::{
-    Op, Origin, Outcome, PutMode, Request, Ttl,
+    Op, Outcome, PutMode, ReplyTo, Request, Ttl,
     tests::bench::{self, *},
 };
 
@@ -61,14 +61,14 @@ impl Clients {
     }
 
     /// An answer arrives; those that only say "not now" or "not here" leave the request unanswered.
-    pub(crate) fn told(&mut self, origin: Origin, answer: &Result<Outcome, Error>, history: &History) {
-        let session = &mut self.sessions[origin.connection as usize - 1];
-        let id = RequestId { session: session.id, number: origin.tag };
+    pub(crate) fn told(&mut self, reply_to: ReplyTo, answer: &Result<Outcome, Error>, history: &History) {
+        let session = &mut self.sessions[reply_to.connection as usize - 1];
+        let id = RequestId { session: session.id, number: reply_to.tag };
         let passing = [Class::NotPrimary, Class::Unavailable];
         if answer.as_ref().is_err_and(|error| passing.contains(&error.class)) {
             return;
         }
-        if session.outstanding.remove(&origin.tag).is_some() {
+        if session.outstanding.remove(&reply_to.tag).is_some() {
             self.answered += 1;
             history.told(id, answer);
         }
@@ -79,7 +79,7 @@ impl Session {
     fn request(&self, number: u64) -> Request {
         let lowest = self.outstanding.keys().next().copied().unwrap_or(self.next);
         Request {
-            origin: Origin { connection: self.id.0 as u32, tag: number },
+            reply_to: ReplyTo { connection: self.id.0 as u32, tag: number },
             id: Some(RequestId { session: self.id, number }),
             acknowledged_below: lowest,
             fingerprint: Default::default(),

@@ -126,7 +126,7 @@ fn snapshots_that_wait_for_overdue_rows_share_the_budget_of_the_feed() {
     let core = cluster.core(2);
     let reader = core.reader();
     let steps = StepBudget::new(10_000);
-    let source = feed::Source { log: core.log(), reader: &reader, view: core.view(), steps: &steps };
+    let source = feed::FeedInput { log: core.log(), reader: &reader, view: core.view(), steps: &steps };
 
     let mut feed = feed::Feed::default();
     let mut effects = Vec::new();

@@ -299,7 +299,7 @@ fn what_waits_for_scores_or_for_its_turn_is_forwarded() {
     cluster.configure_all();
     assert_eq!(cluster.replied(), NOTHING);
     let forwarded: Vec<_> =
-        cluster.forwarded.iter().map(|(to, request)| (to.0, request.origin.tag, request.id)).collect();
+        cluster.forwarded.iter().map(|(to, request)| (to.0, request.reply_to.tag, request.id)).collect();
     let id = |number| numbered(number, put(0, "a", "")).id;
     assert_eq!(forwarded, [(2, 2, id(1)), (2, 1, id(1)), (2, 3, id(2))]);
     cluster.settle();

@@ -33,7 +33,7 @@ pub(crate) use host::Host;
 use crate::{
     feed,
     partition::{
-        self, Body, Core, Difference, Frame, Limits, Origin, Outcome, Proposal, Request, ScoreTask, Timing,
+        self, Body, Core, Difference, Frame, Limits, Outcome, Proposal, ReplyTo, Request, ScoreTask, Timing,
         View,
         tests::{bench::*, inside},
     },
@@ -71,7 +71,7 @@ pub(crate) struct Cluster {
     pub(crate) proposed: Vec<Proposed>,
     /// The replies to jobs, as lines.
     work_replies: Vec<String>,
-    pub(crate) replies: Vec<(Origin, Result<Outcome, Error>)>,
+    pub(crate) replies: Vec<(ReplyTo, Result<Outcome, Error>)>,
     pub(crate) scores: Vec<(NodeId, ScoreTask)>,
     pub(crate) forwarded: Vec<(NodeId, Request)>,
     pub(crate) differences: Vec<Difference>,
@@ -157,10 +157,10 @@ impl Cluster {
                     self.proposed.push(Proposed { by, generation, epoch, change });
                 }
                 Effect::Committed(_, entry) => self.history.publish(&entry),
-                Effect::WorkReply(origin, reply) => {
-                    self.work_replies.push(line(&partition::Effect::WorkReply(origin, reply)))
+                Effect::WorkReply(reply_to, reply) => {
+                    self.work_replies.push(line(&partition::Effect::WorkReply(reply_to, reply)))
                 }
-                Effect::Reply { origin, answer } => self.replies.push((origin, answer)),
+                Effect::Reply { reply_to, answer } => self.replies.push((reply_to, answer)),
                 Effect::Score(_, task) => self.scores.push((by, task)),
                 Effect::Explain(..) => panic!("no binding has reasons"),
                 Effect::Invoke(..) => panic!("there is no processor"),
@@ -299,7 +299,7 @@ impl Cluster {
     pub(crate) fn replied(&mut self) -> Vec<String> {
         let replies = self.replies.drain(..);
         replies
-            .map(|(origin, answer)| line(&partition::Effect::Reply { origin, answer }))
+            .map(|(reply_to, answer)| line(&partition::Effect::Reply { reply_to, answer }))
             .chain(self.work_replies.drain(..))
             .collect()
     }

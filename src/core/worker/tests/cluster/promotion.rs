@@ -159,7 +159,7 @@ fn a_deposed_primary_calls_not_primary_only_what_it_has_not_begun() {
     cluster.command(Command::Promote(NodeId(2)));
     cluster.configure(1);
     let classes =
-        cluster.replies.iter().map(|(origin, answer)| (origin.tag, answer.clone().unwrap_err().class));
+        cluster.replies.iter().map(|(reply_to, answer)| (reply_to.tag, answer.clone().unwrap_err().class));
     let classes: Vec<_> = classes.collect();
     // The next primary may commit the first two.
     assert_eq!(classes, [(3, Class::NotPrimary), (1, Class::Unavailable), (2, Class::Unavailable)]);

@@ -12,7 +12,7 @@ use smallvec::SmallVec;
 
 use super::Machine;
 use crate::expr::{
-    Source, Value,
+    RowInput, Value,
     arithmetic::{arithmetic, floats, integers},
     eval::{Fault, append, compared, contained, eval, order_of_bytes},
     node::{Comparison, Node, Operator},
@@ -80,32 +80,32 @@ impl<'a, const LANES: usize> Machine<'a, LANES> {
                 self.compare_leaves(to, op, leaves, is_strict, handler)
             }
 
-            Operation::Leaf { ref node, is_strict } => self.each_lane(to, handler, |_, _, source| {
-                let source = if is_strict { source.strict() } else { source };
-                eval(node, &source)
+            Operation::Leaf { ref node, is_strict } => self.each_lane(to, handler, |_, _, row_input| {
+                let row_input = if is_strict { row_input.strict() } else { row_input };
+                eval(node, &row_input)
             }),
             Operation::Arithmetic(op, [left, right], result_type) => {
                 self.each_lane(to, handler, |registers, lane, _| {
                     arithmetic(op, &registers.take(left, lane), &registers.take(right, lane), result_type)
                 })
             }
-            Operation::In(operand, ref list) => self.each_lane(to, handler, |registers, lane, source| {
-                contained(&registers.take(operand, lane), list, false, &source)
+            Operation::In(operand, ref list) => self.each_lane(to, handler, |registers, lane, row_input| {
+                contained(&registers.take(operand, lane), list, false, &row_input)
             }),
-            Operation::Append(part) => self.each_lane(to, handler, |registers, lane, source| {
+            Operation::Append(part) => self.each_lane(to, handler, |registers, lane, row_input| {
                 match (registers.take(to, lane), registers.take(part, lane)) {
                     (Value::Str(mut joined), Value::Str(text)) => {
-                        append(joined.to_mut(), &text, &source)?;
+                        append(joined.to_mut(), &text, &row_input)?;
                         Ok(Value::Str(joined))
                     }
                     (joined, _) => Ok(joined),
                 }
             }),
-            Operation::Call(ref call) => self.each_lane(to, handler, |registers, lane, source| {
+            Operation::Call(ref call) => self.each_lane(to, handler, |registers, lane, row_input| {
                 let (function, arguments) = &**call;
                 let mut values: SmallVec<[_; 3]> =
                     arguments.iter().map(|argument| registers.take(*argument, lane)).collect();
-                function.call(&mut values, &source)
+                function.call(&mut values, &row_input)
             }),
         }
     }
@@ -116,10 +116,10 @@ impl<'a, const LANES: usize> Machine<'a, LANES> {
         &mut self,
         to: Register,
         handler: HandlerId,
-        compute: impl Fn(&mut Registers<'a, LANES>, usize, Source<'a>) -> Result<Value<'a>, Fault>,
+        compute: impl Fn(&mut Registers<'a, LANES>, usize, RowInput<'a>) -> Result<Value<'a>, Fault>,
     ) {
         for lane in self.active() {
-            match compute(&mut self.registers, lane, self.rows[lane].source()) {
+            match compute(&mut self.registers, lane, self.rows[lane].row_input()) {
                 Ok(value) => self.registers.set(to, lane, value),
                 Err(fault) => self.raise(lane, fault, handler),
             }
@@ -199,7 +199,7 @@ impl<'a, const LANES: usize> Machine<'a, LANES> {
                 _ => None,
             };
             let (Some(left), Some(right)) = (bytes_of(left), bytes_of(right)) else { continue };
-            match order_of_bytes(left, right, &row.source()) {
+            match order_of_bytes(left, right, &row.row_input()) {
                 Ok(order) => {
                     present |= 1 << lane;
                     truths |= u64::from(op.holds(order)) << lane;
@@ -231,9 +231,9 @@ impl<'a, const LANES: usize> Machine<'a, LANES> {
             }
             [left, right] if left.is_integral() && right.is_integral() => result
                 .combine(inputs, |left, right| orders.has(left.cast_signed(), right.cast_signed()).into()),
-            _ => self.each_lane(to, handler, |registers, lane, source| {
+            _ => self.each_lane(to, handler, |registers, lane, row_input| {
                 let [left, right] = operands.map(|operand| registers.scalar(operand, lane).into());
-                Ok(compared(op, &left, &right, &source)?.map_or(Value::Null, Value::Bool))
+                Ok(compared(op, &left, &right, &row_input)?.map_or(Value::Null, Value::Bool))
             }),
         }
     }

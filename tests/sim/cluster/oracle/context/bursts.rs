@@ -21,8 +21,8 @@ use crate::{
 };
 
 /// No pending event times out, and no turn is overdue, within so many microseconds, however the clocks drift.
-const PENDING_US: u64 = 4_000_000;
-const TURN_US: u64 = 900_000;
+const ANNOUNCED_US: u64 = 4_000_000;
+const RANK_US: u64 = 900_000;
 
 /// The purchases that shops have sent, other than dry runs.
 #[derive(Default)]
@@ -141,7 +141,8 @@ impl Bursts {
         };
         // A rebuild drops the event of a row that its partition has lost.
         let may_be_lost = |sent: Sent| partitions[usize::from(sent.source.0)].lost_us() >= Some(since_us);
-        if !is_stable(target) || may_be_lost(first) || may_be_lost(second) || since_us + PENDING_US < now_us {
+        if !is_stable(target) || may_be_lost(first) || may_be_lost(second) || since_us + ANNOUNCED_US < now_us
+        {
             return Ok(());
         }
         if first.time == second.time {
@@ -155,7 +156,7 @@ impl Bursts {
         let is_ordered = first.batch.is_some()
             && first.batch == second.batch
             && self.overloaded_us < since_us
-            && now_us < since_us + TURN_US;
+            && now_us < since_us + RANK_US;
         seen.ordered += u64::from(is_ordered);
         ensure(forwards || !is_ordered, || "an event lacks an earlier one of its batch".into())
     }

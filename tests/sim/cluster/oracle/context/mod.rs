@@ -155,7 +155,11 @@ impl Oracles {
         if history.timeline().entries.is_empty() {
             return Ok(());
         }
-        replicas::check(history.timeline(), cores, &[enricher.map.outbox(), enricher.map.marks()])?;
+        replicas::check(
+            history.timeline(),
+            cores,
+            &[enricher.map.outbox(), enricher.map.delivery_watermarks()],
+        )?;
         rows::check_seeded(enricher, history)?;
         cores.iter().try_for_each(|core| events.check_window_states(&self.partitions, enricher, core))
     }
@@ -182,8 +186,8 @@ impl Ledger {
             let key = Key::from_packed(old.or(new).unwrap().key()).unwrap();
             if map == customers {
                 self.customers.write(key, self.amount(new), now_us);
-            } else if map == enricher.map.marks() {
-                self.events.note_mark(partition, entry.position, &key, old, new);
+            } else if map == enricher.map.delivery_watermarks() {
+                self.events.note_watermark(partition, entry.position, &key, old, new);
             } else if map == enricher.map {
                 let [old, new] = [old, new]
                     .map(|record| Some(RowRef::trusted(&enricher.schema, record?.value()).unwrap()));
@@ -253,11 +257,11 @@ impl Ledger {
     }
 
     /// The context of a row that has just been read.
-    fn check_read(&mut self, partitions: &[History], row: RowRef<'_>, counts_pending: bool) -> Verdict {
+    fn check_read(&mut self, partitions: &[History], row: RowRef<'_>, counts_announced: bool) -> Verdict {
         self.seen.missed_reads += rows::check_missed(&self.enricher, row)?;
         self.seen.lookups += self.customers.check_row(partitions, &self.enricher, row)?;
         for series in &SERIES {
-            let most = |digit, committed| match counts_pending {
+            let most = |digit, committed| match counts_announced {
                 true => self.bursts.most(partitions, series, row, digit, committed),
                 false => committed,
             };

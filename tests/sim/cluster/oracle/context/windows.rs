@@ -136,7 +136,7 @@ impl Events {
     }
 
     /// The entry of `target` at `position` changes the mark under this key.
-    pub(super) fn note_mark(
+    pub(super) fn note_watermark(
         &mut self,
         target: PartitionId,
         position: Position,
@@ -145,7 +145,7 @@ impl Events {
         new: Option<&Record>,
     ) {
         let KeyRef::I64(source) = key.payload() else { panic!("{key} is no partition") };
-        let fold = Fold { position, after: old.map(mark), upto: new.map(mark) };
+        let fold = Fold { position, after: old.map(watermark), upto: new.map(watermark) };
         self.folds.entry((PartitionId(source as u16), target)).or_default().push(fold);
     }
 
@@ -326,7 +326,7 @@ fn entity_of(window_state: &Record) -> i64 {
     std::str::from_utf8(digits).unwrap().parse().unwrap()
 }
 
-fn mark(record: &Record) -> Position {
+fn watermark(record: &Record) -> Position {
     let number =
         |from, to| record.value()[from..to].iter().fold(0, |number, byte| number << 8 | u64::from(*byte));
     Position {

@@ -2,7 +2,7 @@
 //! a call that has timed out may still take effect.
 
 use embergrid_core::{
-    partition::{Origin, Watermark, WorkReply},
+    partition::{ReplyTo, Watermark, WorkReply},
     store::Record,
     worker::Input,
 };
@@ -23,7 +23,7 @@ impl World {
         &mut self,
         node: NodeId,
         partition: PartitionId,
-        call: impl FnOnce(Origin) -> Arrival,
+        call: impl FnOnce(ReplyTo) -> Arrival,
     ) -> (u64, u64) {
         self.scheduled += 1;
         let tag = self.scheduled;
@@ -35,7 +35,7 @@ impl World {
         };
         if let Some(delay_us) = self.call_delay_us(node, to) {
             self.connectors.callers.insert(tag, (node, incarnation));
-            self.after(delay_us, Event::Arrives(to, call(Origin { connection: CONNECTORS, tag })));
+            self.after(delay_us, Event::Arrives(to, call(ReplyTo { connection: CONNECTORS, tag })));
         }
         let longest_us = if !self.is_calm && self.dice.percent(3) { 10_000 } else { 600_000 };
         (tag, self.now_us + self.dice.between(longest_us / 4, longest_us))

@@ -105,7 +105,7 @@ impl World {
 
     /// All have caught up.
     pub(in crate::cluster::world) fn check_connectors(&mut self) -> Verdict {
-        self.check_origin()?;
+        self.check_upstream()?;
         let Some(source) = self.source() else { return Ok(()) };
         self.oracles.check_source(&self.connectors.topic, source)?;
         self.mirrors().try_for_each(|(name, mirror, timeline)| {

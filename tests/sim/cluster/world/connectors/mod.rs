@@ -3,16 +3,16 @@
 //!
 //! - [`source`], [`sink`]: the tasks, around the real `SourceReader` and `SinkWriter`;
 //! - [`calls`]: the calls of a source to the primaries;
-//! - [`origin`]: the pace of a table whose rows keep changing, and the copies of its features;
+//! - [`upstream`]: the pace of a table whose rows keep changing, and the copies of its features;
 //! - [`retry`]: retries of dead letters;
 //! - [`checks`]: what the oracles are shown.
 
 mod calls;
 mod checks;
-mod origin;
 mod retry;
 mod sink;
 mod source;
+mod upstream;
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -27,10 +27,10 @@ use crate::{
         control::{Asked, Asker},
         events::{Event, Inner},
         oracle::Verdict,
-        origin::Origin,
         process::Process,
         target::{Guard, Target},
         topic::Topic,
+        upstream::Upstream,
     },
     orders::Setup,
     readings::{SINKS, SOURCE},
@@ -42,10 +42,10 @@ const RETRY_US: u64 = 100_000;
 /// The tasks of all nodes, and the systems that they read and write.
 pub(in crate::cluster) struct Connectors {
     pub(in crate::cluster) topic: Topic,
-    /// The choices of a run with `--origin`.
+    /// The choices of a run with `--upstream`.
     setup: Option<Setup>,
     /// The table whose changes the topic has in such a run, from the first change on.
-    origin: Option<Origin>,
+    upstream: Option<Upstream>,
     /// Since when all of its records have been applied.
     settled_us: Option<u64>,
     /// In the order of [`SINKS`].
@@ -60,7 +60,7 @@ impl Connectors {
         Connectors {
             topic: Topic::default(),
             setup,
-            origin: None,
+            upstream: None,
             settled_us: None,
             targets: [Guard::CompareAndSet, Guard::Fence].map(Target::new),
             hosts: BTreeMap::new(),
@@ -96,7 +96,7 @@ impl World {
             return;
         }
         if let Some(setup) = self.connectors.setup {
-            return self.change_origin(setup);
+            return self.change_upstream(setup);
         }
         let map = &self.view.maps[&self.sourced_map()].map;
         match self.reads_table() {

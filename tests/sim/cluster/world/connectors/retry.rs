@@ -49,8 +49,8 @@ impl World {
         if retry.judge(map, &op, stored.as_ref()) == Ruling::Write {
             let record = SourceRecord::new(SplitId(0), Offset::ZERO, key, op);
             let batch = SourceBatch::retry(&source, record, stored.as_ref().map(Record::row_version));
-            self.call(node, partition, |origin| {
-                Arrival::Post(Input::Source(partition, origin, batch).into())
+            self.call(node, partition, |reply_to| {
+                Arrival::Post(Input::Source(partition, reply_to, batch).into())
             });
         }
     }

@@ -108,7 +108,7 @@ impl World {
         let writer = SinkWriter::resume(&sink, stored, POLICY, now_us, now_us)
             .map_err(|error| format!("the sink {} cannot resume: {error:?}", sink.connector.name))?;
         self.seen.sink_resumes += u64::from(writer.start().is_some());
-        let map = if self.plan.origin { orders::MAP } else { readings::MAP };
+        let map = if self.plan.upstream { orders::MAP } else { readings::MAP };
         let all_rows = About { map, condition: None, above: None };
         let subscriber =
             self.open_subscriber(Subscriber::of_sink(all_rows, PARTITIONS, writer.start()), node);

@@ -168,7 +168,7 @@ impl World {
         }
 
         // A source reports the labels that its table has before it sends a record.
-        if self.plan.origin && source.labels.is_empty() {
+        if self.plan.upstream && source.labels.is_empty() {
             let labels = TABLE_LABELS.map(str::to_owned).into();
             return self.propose_as_task(node, ConnectorCommand::Labels(id, labels));
         }
@@ -208,7 +208,7 @@ impl World {
             let most = if merge.has_capacity(id) { self.dice.one_of(&[3, 30, 300]) } else { 0 };
             let unread = self.connectors.topic.log(split).after(*read);
             is_held_back = is_held_back
-                && (!unread.is_empty() || merge.held_bytes(id) > 0 || reader.first_pending(id).is_some());
+                && (!unread.is_empty() || merge.held_bytes(id) > 0 || reader.first_unwritten(id).is_some());
 
             let hold = |record: &Record| {
                 *read = record.offset;
@@ -276,7 +276,7 @@ impl World {
             let generation = attempt.generations[usize::from(partition.0)];
             let is_here = |split| catalog.split_node(&catalog.sources()[SOURCE], split) == Some(node);
             self.seen.stale_batches += u64::from(batch.records.iter().any(|record| !is_here(record.split)));
-            let arrival = |origin| Arrival::Records(Input::Source(partition, origin, batch), generation);
+            let arrival = |reply_to| Arrival::Records(Input::Source(partition, reply_to, batch), generation);
             let (tag, due_us) = self.call(node, partition, arrival);
             attempt.calls.insert(tag, (Call::Batch(partition), due_us));
         }
@@ -307,9 +307,9 @@ impl World {
         let op = Op::Put { value, mode: PutMode::IfAbsent, want_old: false, ttl: None };
         let partition = self.oracles.partition_of(&key);
         let precedence = Default::default();
-        self.call(node, partition, |origin| {
+        self.call(node, partition, |reply_to| {
             let request = Request {
-                origin,
+                reply_to,
                 id: None,
                 acknowledged_below: 0,
                 fingerprint: Default::default(),
@@ -318,7 +318,7 @@ impl World {
                 op,
                 deadline_us: None,
                 precedence,
-                turns: Vec::new(),
+                ranks: Vec::new(),
             };
             Arrival::Post(Input::Request(partition, Box::new(request)).into())
         })

@@ -166,9 +166,9 @@ impl Chaos {
     }
 
     fn listen(&mut self) {
-        for (origin, answer) in std::mem::take(&mut self.cluster.replies) {
+        for (reply_to, answer) in std::mem::take(&mut self.cluster.replies) {
             if !self.dice.chance(100) {
-                self.clients.told(origin, &answer, &self.cluster.history);
+                self.clients.told(reply_to, &answer, &self.cluster.history);
             }
         }
         for (to, request) in std::mem::take(&mut self.cluster.forwarded) {

@@ -19,7 +19,7 @@ const POLL_TICKS: u32 = 60;
 
 /// The events since the last write.
 #[derive(Debug, Default)]
-pub(super) struct Pending {
+pub(super) struct Unwritten {
     counts: BTreeMap<Record, u64>,
     /// The tokens spent from each bucket, keyed by [`Record::bucket`].
     spent: BTreeMap<Record, usize>,
@@ -27,7 +27,7 @@ pub(super) struct Pending {
     polls: BTreeMap<Record, u32>,
 }
 
-impl Pending {
+impl Unwritten {
     /// Counts an event. One that needs a new line takes tokens from its bucket. If the bucket is empty, the
     /// event is counted under an overflow record instead.
     pub(super) fn add(&mut self, mut record: Record) {
@@ -89,7 +89,7 @@ mod tests {
 
     #[test]
     fn equal_refusals_are_counted() {
-        let mut refusals = Pending::default();
+        let mut refusals = Unwritten::default();
         for _ in 0..7 {
             refusals.add(refusal("u", 0));
         }
@@ -103,11 +103,11 @@ mod tests {
         let query = |map: &str, number: usize| {
             Record::scan(Some("u"), None, "Grid/Sql", map).with_detail(&format!("{number:16000}"))
         };
-        let mut pending = Pending::default();
-        (0..50).for_each(|number| pending.add(query("a", number)));
-        pending.add(query("b", 0));
+        let mut unwritten = Unwritten::default();
+        (0..50).for_each(|number| unwritten.add(query("a", number)));
+        unwritten.add(query("b", 0));
         assert!(
-            pending.take()
+            unwritten.take()
                 == [
                     (query("a", 0), 1),
                     (query("a", 1), 1),
@@ -120,7 +120,7 @@ mod tests {
 
     #[test]
     fn a_flood_takes_two_lines_a_second_and_hides_no_other_user() {
-        let mut refusals = Pending::default();
+        let mut refusals = Unwritten::default();
         let mut flood = || {
             (0..1_000).for_each(|map| refusals.add(refusal("u", map)));
             refusals.add(refusal("v", 0));
@@ -133,12 +133,12 @@ mod tests {
 
     #[test]
     fn a_poll_is_recorded_once_a_minute() {
-        let mut pending = Pending::default();
+        let mut unwritten = Unwritten::default();
         let mut recorded = Vec::new();
         for second in 0..130 {
-            pending.add_poll(Record::scan(Some("u"), None, "Grid/Sample", "a"));
-            pending.tick();
-            if !pending.take().is_empty() {
+            unwritten.add_poll(Record::scan(Some("u"), None, "Grid/Sample", "a"));
+            unwritten.tick();
+            if !unwritten.take().is_empty() {
                 recorded.push(second);
             }
         }
@@ -147,7 +147,7 @@ mod tests {
 
     #[test]
     fn a_write_does_not_refill_the_buckets() {
-        let mut refusals = Pending::default();
+        let mut refusals = Unwritten::default();
         (0..BURST).for_each(|map| refusals.add(refusal("u", map)));
         refusals.take();
         refusals.add(refusal("u", 0));

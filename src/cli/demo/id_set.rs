@@ -5,16 +5,16 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// A set of payment ids below a bound.
 #[derive(Debug)]
-pub(super) struct Marks(Box<[AtomicU64]>);
+pub(super) struct IdSet(Box<[AtomicU64]>);
 
-impl Marks {
+impl IdSet {
     /// Creates an empty set for ids below `bound`.
     pub(super) fn below(bound: u64) -> Self {
-        Marks((0..bound.div_ceil(64)).map(|_| AtomicU64::new(0)).collect())
+        IdSet((0..bound.div_ceil(64)).map(|_| AtomicU64::new(0)).collect())
     }
 
     /// Marks an id, and returns true if it was not marked before. Ignores ids out of range.
-    pub(super) fn mark(&self, id: i64) -> bool {
+    pub(super) fn insert(&self, id: i64) -> bool {
         self.word(id).is_some_and(|(word, bit)| word.fetch_or(bit, Relaxed) & bit == 0)
     }
 
@@ -40,13 +40,13 @@ mod tests {
 
     #[test]
     fn an_id_is_new_once() {
-        let marks = Marks::below(100);
-        assert!(marks.mark(64));
-        assert!(!marks.mark(64));
-        assert!(marks.mark(0));
-        assert!(!marks.mark(-1));
-        assert!(!marks.mark(1000));
-        assert!(marks.has(64) && !marks.has(63) && !marks.has(1000));
-        assert_eq!(marks.count(), 2);
+        let id_set = IdSet::below(100);
+        assert!(id_set.insert(64));
+        assert!(!id_set.insert(64));
+        assert!(id_set.insert(0));
+        assert!(!id_set.insert(-1));
+        assert!(!id_set.insert(1000));
+        assert!(id_set.has(64) && !id_set.has(63) && !id_set.has(1000));
+        assert_eq!(id_set.count(), 2);
     }
 }

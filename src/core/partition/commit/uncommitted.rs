@@ -4,7 +4,7 @@
 //! The entries themselves are in the [`Tail`], the uncommitted end of the log. Every write asks whether one
 //! of them changes its key. The tail is usually short, and a linear search of it is then cheaper than
 //! maintaining a hash index. So an entry is indexed only if it is appended behind [`MAX_UNINDEXED`] others,
-//! or has more changes than that. [`PendingCommits::find`] combines both ways.
+//! or has more changes than that. [`UncommittedEntries::find`] combines both ways.
 
 use std::collections::VecDeque;
 
@@ -15,7 +15,7 @@ use super::{admission::Cost, key_hash::MapKeyHash};
 use crate::{
     partition::{
         int_map::IntMap,
-        messages::{effect::Effect, reply::PendingReply},
+        messages::{effect::Effect, reply::HeldReply},
         replica::{
             entry::Entry,
             tail::{Tail, prefetch_front, push_back},
@@ -32,10 +32,10 @@ const MAX_UNINDEXED: usize = 4;
 #[derive(Debug, Default)]
 pub(crate) struct OnCommit {
     /// The replies to the entry's own request and its retries.
-    pub(crate) replies: SmallVec<[PendingReply; 1]>,
+    pub(crate) replies: SmallVec<[HeldReply; 1]>,
     /// The replies to other requests, whose answers may rest on the entry. They do not wait for the delivery
     /// of its events.
-    pub(crate) others: Vec<PendingReply>,
+    pub(crate) others: Vec<HeldReply>,
     /// The operation's share of the admission limits, which is given back.
     pub(crate) cost: Option<Cost>,
     /// The longest wait of the replies for the delivery of the entry's events, in microseconds.
@@ -44,14 +44,14 @@ pub(crate) struct OnCommit {
 
 /// The primary's own data about the entries of a [`Tail`]. The caller pushes and pops both together.
 #[derive(Debug, Default)]
-pub(crate) struct PendingCommits {
+pub(crate) struct UncommittedEntries {
     /// One item for each entry of the tail, in the same order.
     entries: VecDeque<OnCommit>,
     /// The seqs of the indexed entries that change a key, in ascending order.
     by_key: IntMap<MapKeyHash, SmallVec<[Seq; 2]>>,
 }
 
-impl PendingCommits {
+impl UncommittedEntries {
     pub(crate) fn len(&self) -> usize {
         self.entries.len()
     }
@@ -127,14 +127,14 @@ impl PendingCommits {
 
     /// Adds a reply, such as that to a retry, to those of the `index`-th entry of the tail. Returns whether
     /// there is such an entry.
-    pub(crate) fn add_retry(&mut self, index: usize, reply: PendingReply) -> bool {
+    pub(crate) fn add_retry(&mut self, index: usize, reply: HeldReply) -> bool {
         let Some(on_commit) = self.entries.get_mut(index) else { return false };
         on_commit.replies.push(reply);
         true
     }
 
     /// Sends a reply as soon as all present entries are committed, which may be now.
-    pub(crate) fn reply_after_all(&mut self, reply: PendingReply, effects: &mut Vec<Effect>) {
+    pub(crate) fn reply_after_all(&mut self, reply: HeldReply, effects: &mut Vec<Effect>) {
         match self.entries.back_mut() {
             Some(last) => last.others.push(reply),
             None => reply.send(effects),
@@ -142,7 +142,7 @@ impl PendingCommits {
     }
 
     /// Takes all replies that still wait, when the primary steps down.
-    pub(crate) fn into_replies(self) -> impl Iterator<Item = PendingReply> {
+    pub(crate) fn into_replies(self) -> impl Iterator<Item = HeldReply> {
         self.entries.into_iter().flat_map(|on_commit| on_commit.replies.into_iter().chain(on_commit.others))
     }
 }

@@ -1,6 +1,6 @@
 //! Evaluates the key, a column or the filter (`where`) of a source on one record.
 //!
-//! The provenance of a value ([`Origin`]) is either the path of one field, or an expression over several
+//! The provenance of a value ([`Extractor`]) is either the path of one field, or an expression over several
 //! fields. Each path that is read is an [`Operand`]. A [`Record`] fetches the operands and evaluates the
 //! expression.
 //!
@@ -20,7 +20,7 @@ use super::{
 };
 
 /// The provenance of the key or of a column: the part of a record that gives it its value.
-pub(super) enum Origin {
+pub(super) enum Extractor {
     /// A bare path, which needs no evaluation.
     Path(Operand),
     Formula(Box<Formula>),
@@ -165,23 +165,23 @@ impl Formula {
     }
 }
 
-impl Origin {
+impl Extractor {
     pub(super) fn operands_mut(&mut self) -> &mut [Operand] {
         match self {
-            Origin::Path(operand) => slice::from_mut(operand),
-            Origin::Formula(formula) => &mut formula.operands,
+            Extractor::Path(operand) => slice::from_mut(operand),
+            Extractor::Formula(formula) => &mut formula.operands,
         }
     }
 
     pub(super) fn operands(&self) -> &[Operand] {
         match self {
-            Origin::Path(operand) => slice::from_ref(operand),
-            Origin::Formula(formula) => &formula.operands,
+            Extractor::Path(operand) => slice::from_ref(operand),
+            Extractor::Formula(formula) => &formula.operands,
         }
     }
 
     pub(super) fn formula(&self) -> Option<&Formula> {
-        if let Origin::Formula(formula) = self { Some(formula) } else { None }
+        if let Extractor::Formula(formula) = self { Some(formula) } else { None }
     }
 }
 

@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use embergrid_base::{
-    load::{ORDERED_ROWS, admissible_row, assign_turns},
+    load::{ORDERED_ROWS, admissible_row, assign_ranks},
     row::entity_key,
 };
-use embergrid_types::{Key, Turn, WindowKey};
+use embergrid_types::{BatchRank, Key, WindowKey};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::{
@@ -46,24 +46,24 @@ impl OrderedRows {
 
     /// Waits until a batch with these ranks may be sent. The wait has a timeout, so that calls do not queue
     /// up in an outage.
-    pub(super) async fn admit(&self, turns: &[Vec<Turn>]) -> Option<SemaphorePermit<'_>> {
-        if turns.iter().all(Vec::is_empty) {
+    pub(super) async fn admit(&self, ranks: &[Vec<BatchRank>]) -> Option<SemaphorePermit<'_>> {
+        if ranks.iter().all(Vec::is_empty) {
             return None;
         }
-        tokio::time::timeout(self.timeout, self.permits.acquire_many(turns.len() as u32)).await.ok()?.ok()
+        tokio::time::timeout(self.timeout, self.permits.acquire_many(ranks.len() as u32)).await.ok()?.ok()
     }
 }
 
 impl Map {
     /// The ranks of each packed row of a batch. A row whose entities cannot be found gets none: its put
     /// reports the error.
-    pub(super) async fn turns(&self, rows: &[(&Key, &[u8])]) -> Vec<Vec<Turn>> {
+    pub(super) async fn ranks(&self, rows: &[(&Key, &[u8])]) -> Vec<Vec<BatchRank>> {
         let map = self.description();
         let windows: Vec<_> = match map.window_columns.iter().all(|entity| entity.column.is_some()) {
             true => rows.iter().map(|(key, row)| map.window_keys(key, row).unwrap_or_default()).collect(),
             false => self.locate(rows).await,
         };
-        assign_turns(crate::unique::unique_id(), &windows)
+        assign_ranks(crate::unique::unique_id(), &windows)
     }
 
     /// Has the nodes evaluate the entities of the rows: the SDK has no interpreter for expressions.

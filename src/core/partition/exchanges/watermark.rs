@@ -18,7 +18,7 @@ use crate::partition::{
 
 /// The delivery watermark for one map and sending partition.
 #[derive(Debug, Default)]
-pub(super) struct Mark {
+pub(super) struct DeliveryWatermark {
     /// The number of the last event that was folded.
     pub(super) number: Position,
     /// A fencing token: the start of the epoch in which that event was sent. It may be later than the epoch
@@ -26,12 +26,12 @@ pub(super) struct Mark {
     fence: Position,
 }
 
-impl Mark {
+impl DeliveryWatermark {
     /// The watermark after a delivery has been folded. `None` if the delivery is empty.
     pub(super) fn after(delivery: &Delivery) -> Option<Self> {
         let (generation, epoch) = delivery.sent_in;
         let fence = Position { generation, epoch, seq: Seq(0) };
-        Some(Mark { number: delivery.events.last()?.number(), fence })
+        Some(DeliveryWatermark { number: delivery.events.last()?.number(), fence })
     }
 
     /// Whether an announced event may have been folded already. `earliest` is the lowest number that the
@@ -45,7 +45,7 @@ impl Mark {
     }
 }
 
-impl Monotonic for Mark {
+impl Monotonic for DeliveryWatermark {
     fn is_above(&self, other: &Self) -> bool {
         self.number.is_above(&other.number)
     }
@@ -59,6 +59,6 @@ impl Monotonic for Mark {
 
     fn unpack(packed: &[u8]) -> Option<Self> {
         let (number, fence) = packed.split_at_checked(POSITION_BYTES)?;
-        Some(Mark { number: Position::unpack(number)?, fence: Position::unpack(fence)? })
+        Some(DeliveryWatermark { number: Position::unpack(number)?, fence: Position::unpack(fence)? })
     }
 }

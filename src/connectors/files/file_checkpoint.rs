@@ -25,7 +25,7 @@ pub(super) enum Extent {
 
 /// The checkpoint of a [`File`]: the file as it was last seen, and the position in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Mark {
+pub(super) struct FileCheckpoint {
     /// The file's fingerprint, [`File::head`].
     pub(super) head: u64,
     pub(super) inode: u32,
@@ -41,10 +41,19 @@ pub(super) struct Mark {
     pub(super) is_absent: bool,
 }
 
-impl Mark {
+impl FileCheckpoint {
     pub(super) fn new(file: &File, end: Offset, extent: Extent) -> Self {
         let File { head, inode, version, is_active, .. } = *file;
-        Mark { head, inode, path: tag(&file.path), version, end, extent, is_active, is_absent: false }
+        FileCheckpoint {
+            head,
+            inode,
+            path: tag(&file.path),
+            version,
+            end,
+            extent,
+            is_active,
+            is_absent: false,
+        }
     }
 
     /// Encodes the checkpoint as text. It must be compact, because one command of the catalog holds the
@@ -68,7 +77,7 @@ impl Mark {
         let bytes = STANDARD_NO_PAD.decode(text).ok()?;
         let mut bytes = &bytes[..];
         let extents = [Extent::Unread, Extent::Tail, Extent::Read, Extent::Copy];
-        Some(Mark {
+        Some(FileCheckpoint {
             head: bytes.try_get_u64().ok()?,
             inode: bytes.try_get_u32().ok()?,
             path: bytes.try_get_u32().ok()?,

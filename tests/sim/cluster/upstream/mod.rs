@@ -5,7 +5,7 @@
 //! - [`capture`]: the records that the real mapping and reconciler make of those;
 //! - [`events`]: the events that the contract promises for them, worked out without asking either.
 //!
-//! The [oracle](super::oracle::origin) compares the map with those events.
+//! The [oracle](super::oracle::upstream) compares the map with those events.
 
 mod capture;
 mod events;
@@ -33,7 +33,7 @@ struct Transaction {
 
 /// The table, and the events that its changes so far stand for. Each method returns the records that its
 /// action gives the source.
-pub(crate) struct Origin {
+pub(crate) struct Upstream {
     setup: Setup,
     table: Table,
     capture: Capture,
@@ -44,9 +44,9 @@ pub(crate) struct Origin {
     pub(crate) events: Events,
 }
 
-impl Origin {
+impl Upstream {
     pub(crate) fn new(setup: Setup, mapping: Mapping) -> Self {
-        Origin {
+        Upstream {
             setup,
             table: Table::default(),
             capture: Capture::new(setup, mapping),

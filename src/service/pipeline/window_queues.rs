@@ -20,13 +20,13 @@ use tokio::{
 
 /// The longest time for which a window holds its permit. A window that waits for a silent node must not hold
 /// up those for other partitions.
-const MAX_TURN: Duration = Duration::from_secs(1);
+const MAX_HOLD: Duration = Duration::from_secs(1);
 
 /// A FIFO queue for each map that has windows in flight. Clones share them.
 #[derive(Clone, Default)]
-pub(crate) struct WindowTurns(Arc<Mutex<HashMap<MapId, Weak<Semaphore>>>>);
+pub(crate) struct WindowQueues(Arc<Mutex<HashMap<MapId, Weak<Semaphore>>>>);
 
-impl WindowTurns {
+impl WindowQueues {
     /// Waits until fewer than `threads` windows of the map are in flight.
     pub(super) async fn take(&self, map: MapId, threads: usize) -> Option<OwnedSemaphorePermit> {
         self.queue(map, threads).acquire_owned().await.ok()
@@ -44,15 +44,18 @@ impl WindowTurns {
 }
 
 /// Runs a window, and releases its permit when it is done or has taken too long.
-pub(super) async fn with_turn<T>(turn: Option<OwnedSemaphorePermit>, window: impl Future<Output = T>) -> T {
+pub(super) async fn with_permit<T>(
+    permit: Option<OwnedSemaphorePermit>,
+    window: impl Future<Output = T>,
+) -> T {
     let mut window = pin!(window);
-    if turn.is_some()
-        && let Ok(output) = timeout(MAX_TURN, &mut window).await
+    if permit.is_some()
+        && let Ok(output) = timeout(MAX_HOLD, &mut window).await
     {
         return output;
     }
 
-    drop(turn);
+    drop(permit);
     window.await
 }
 
@@ -64,8 +67,8 @@ mod tests {
 
     #[test]
     fn a_window_waits_only_for_those_of_its_map() {
-        let turns = WindowTurns::default();
-        let take = |map| turns.take(MapId(map), 1).now_or_never();
+        let queues = WindowQueues::default();
+        let take = |map| queues.take(MapId(map), 1).now_or_never();
         let first = take(1).unwrap();
         assert!(take(1).is_none() && take(2).is_some());
         drop(first);
@@ -73,10 +76,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_window_that_hangs_gives_up_its_turn() {
-        let turns = WindowTurns::default();
-        let first = turns.take(MapId(1), 1).await;
+    async fn a_window_that_hangs_gives_up_its_permit() {
+        let queues = WindowQueues::default();
+        let first = queues.take(MapId(1), 1).await;
         // This window ends only once another has begun.
-        assert!(with_turn(first, turns.take(MapId(1), 1)).await.is_some());
+        assert!(with_permit(first, queues.take(MapId(1), 1)).await.is_some());
     }
 }

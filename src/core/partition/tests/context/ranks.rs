@@ -1,10 +1,10 @@
 //! Rule 93: the rows of a batch read and count in their order.
 
-use embergrid_base::load::assign_turns;
+use embergrid_base::load::assign_ranks;
 use embergrid_types::{CatalogVersion, Offset, SplitId};
 
 use super::{bench::numbered, *};
-use crate::partition::{Origin, RecordOp, SourceBatch, SourceRecord, SplitRange, SplitView};
+use crate::partition::{RecordOp, ReplyTo, SourceBatch, SourceRecord, SplitRange, SplitView};
 
 const RECEIVED: &str = "[[context.windows]]\nentity = 'shop'\nread_by = 'card'\n\
     features = [{ name = 'received', agg = 'count', over = '10s' }]\n";
@@ -18,8 +18,8 @@ impl Payments {
             let Op::Put { value, .. } = &request.op else { unreachable!() };
             self.bench.core.view().maps[&PAYMENTS].window_keys(&request.key, value)
         });
-        let mut turns = assign_turns(7, &windows).into_iter();
-        requests.map(|request| Request { turns: turns.next().unwrap(), ..request })
+        let mut ranks = assign_ranks(7, &windows).into_iter();
+        requests.map(|request| Request { ranks: ranks.next().unwrap(), ..request })
     }
 }
 
@@ -44,21 +44,21 @@ fn the_held_retry_of_a_later_primary_is_void_once_the_first_attempt_is_delivered
     let announcement = retry.announcement.as_mut().unwrap();
     announcement.tenure.0 += 1;
     announcement.earliest.epoch.0 += 1;
-    let turn = retry.turn.as_mut().unwrap();
-    turn.batch += 1;
-    let mut turn_before = *turn;
-    turn_before.rank -= 1;
+    let batch_rank = retry.batch_rank.as_mut().unwrap();
+    batch_rank.batch += 1;
+    let mut rank_before = *batch_rank;
+    rank_before.rank -= 1;
     map.sent.push(Exchange::Read(retry));
 
     map.request(a);
     assert_eq!(map.settle(), ["a1 n=0 sales=0", "b1 n=0 sales=1"]);
-    map.sent.push(Exchange::Skip(turn_before));
+    map.sent.push(Exchange::Skip(rank_before));
     map.settle();
     assert_eq!(map.pay("c1", &[]), ["c1 n=0 sales=2"]);
 }
 
 #[test]
-fn a_row_that_is_no_event_skips_its_turn() {
+fn a_row_that_is_no_event_skips_its_rank() {
     let mut map = Payments::new(&[ROLLING, SALES]);
     map.pay("a1", &[]);
     map.write(numbered(1, map.payment("b1", PutMode::Always, &[])));
@@ -67,12 +67,12 @@ fn a_row_that_is_no_event_skips_its_turn() {
     assert_eq!(map.write(last), NOTHING);
     map.write(numbered(1, retry));
     map.write(Request { deadline_us: Some(0), ..late });
-    map.write(Request { turns: unmet.turns, ..map.payment("d1", PutMode::IfPresent, &[]) });
+    map.write(Request { ranks: unmet.ranks, ..map.payment("d1", PutMode::IfPresent, &[]) });
     assert_eq!(map.write(overwrite), ["a1 n=0 sales=0", "e1 n=0 sales=2"]);
 }
 
 #[test]
-fn a_retry_leaves_the_turn_to_its_first_attempt() {
+fn a_retry_leaves_the_rank_to_its_first_attempt() {
     let mut map = Payments::new(&[ROLLING, SALES]);
     let [first, _] = map.batch([("a1", "s"), ("b1", "s")]);
     map.request(numbered(1, first.clone()));
@@ -81,15 +81,15 @@ fn a_retry_leaves_the_turn_to_its_first_attempt() {
 }
 
 #[test]
-fn a_retry_in_another_batch_skips_its_turn_while_its_first_attempt_waits() {
+fn a_retry_in_another_batch_skips_its_rank_while_its_first_attempt_waits() {
     let mut map = Payments::new(&[ROLLING, SALES]);
     let [retry, _] = map.batch([("a1", "s"), ("b1", "s")]);
     let mut first = retry.clone();
-    let turn = retry.turns[0];
-    first.turns[0].batch += 1;
+    let batch_rank = retry.ranks[0];
+    first.ranks[0].batch += 1;
     map.request(numbered(1, first));
     map.request(numbered(1, retry));
-    assert!(matches!(map.sent[..], [Exchange::Read(_), Exchange::Skip(skipped)] if skipped == turn));
+    assert!(matches!(map.sent[..], [Exchange::Read(_), Exchange::Skip(skipped)] if skipped == batch_rank));
 }
 
 #[test]
@@ -133,20 +133,20 @@ fn a_transfer_counts_what_its_sender_has_received_earlier_in_the_batch() {
 }
 
 #[test]
-fn a_read_that_cannot_be_answered_keeps_its_turn() {
+fn a_read_that_cannot_be_answered_keeps_its_rank() {
     let mut map = Payments::new(&[ROLLING, SALES]);
     let [a, b, c] = map.batch([("a1", "s"), ("b1", "s"), ("c1", "s")]);
     map.write(c);
     map.write(b);
     map.input(Input::Lease { until_us: 0 });
-    map.receive(vec![Exchange::Skip(a.turns[0])]);
+    map.receive(vec![Exchange::Skip(a.ranks[0])]);
     map.input(Input::Lease { until_us: u64::MAX });
     map.wait_until(13);
     assert_eq!(map.settle(), ["b1 n=0 sales=0", "c1 n=0 sales=1"]);
 }
 
 #[test]
-fn a_row_that_will_not_reach_its_partition_gets_no_turn() {
+fn a_row_that_will_not_reach_its_partition_gets_no_rank() {
     let map = Payments::new(&[ROLLING, SALES]);
     let Request { key, op: Op::Put { value, .. }, .. } = map.payment("a1", PutMode::Always, &[]) else {
         unreachable!()
@@ -185,16 +185,16 @@ impl Payments {
 
     /// Sends puts as the first records of a split.
     fn ingest<const N: usize>(&mut self, split: u8, puts: [Request; N]) -> Vec<String> {
-        let origin = Origin { connection: 0, tag: split.into() };
+        let reply_to = ReplyTo { connection: 0, tag: split.into() };
         let split = SplitId(split.into());
-        let record = |(Request { key, op, turns, .. }, offset)| {
+        let record = |(Request { key, op, ranks, .. }, offset)| {
             let Op::Put { value, .. } = op else { unreachable!() };
-            SourceRecord { turns, ..SourceRecord::new(split, Offset::new(offset), key, RecordOp::Put(value)) }
+            SourceRecord { ranks, ..SourceRecord::new(split, Offset::new(offset), key, RecordOp::Put(value)) }
         };
         let ranges = vec![SplitRange { split, after: Offset::ZERO, upto: Offset::new(N as u64) }];
         let records = puts.into_iter().zip(1..).map(record).collect();
         [
-            self.input(Input::Source(origin, SourceBatch { resource_version: 1, ranges, records })),
+            self.input(Input::Source(reply_to, SourceBatch { resource_version: 1, ranges, records })),
             self.settle(),
         ]
         .concat()
@@ -202,7 +202,7 @@ impl Payments {
 }
 
 #[test]
-fn a_source_batch_that_waits_for_a_turn_does_not_block_that_of_another_split() {
+fn a_source_batch_that_waits_for_a_rank_does_not_block_that_of_another_split() {
     let mut map = Payments::with_splits();
     let [a, b, c] = map.batch(["a1", "b1", "c1"].map(|row| (row, "s")));
     assert_eq!([map.ingest(1, [b]), map.ingest(2, [a, c])].concat(), NOTHING);
@@ -211,12 +211,12 @@ fn a_source_batch_that_waits_for_a_turn_does_not_block_that_of_another_split() {
 }
 
 #[test]
-fn a_source_batch_skips_the_turns_of_repeats_and_of_the_records_from_a_refusal_on() {
+fn a_source_batch_skips_the_ranks_of_repeats_and_of_the_records_from_a_refusal_on() {
     let mut map = Payments::with_splits();
     map.ingest(1, [map.payment("a1", PutMode::Always, &[])]);
     let [repeat, b, behind, last] = map.batch(["a1", "b1", "c1", "d1"].map(|row| (row, "s")));
     let refused =
-        Request { turns: b.turns, ..map.payment("b1", PutMode::Always, &[("time", at(86_400_000))]) };
+        Request { ranks: b.ranks, ..map.payment("b1", PutMode::Always, &[("time", at(86_400_000))]) };
     assert_eq!(map.ingest(1, [repeat, refused, behind]), ["UnorderedWrite"; 2]);
     assert_eq!(map.write(last), ["d1 n=0 sales=1"]);
 }

@@ -46,9 +46,9 @@ pub(crate) type Values = Option<Bytes>;
 
 /// The announced events of a partition, by window state.
 #[derive(Debug, Default)]
-pub(crate) struct PendingEvents {
+pub(crate) struct AnnouncedEvents {
     entities: HashTable<Entity>,
-    /// The sum of the [sizes](PendingEvent::size) of all events.
+    /// The sum of the [sizes](AnnouncedEvent::size) of all events.
     bytes: usize,
     budget: FoldBudget,
 }
@@ -62,14 +62,14 @@ struct Entity {
     /// The hash of `key`.
     hash: u64,
     /// The events in the order of their arrival.
-    events: SmallVec<[PendingEvent; 1]>,
+    events: SmallVec<[AnnouncedEvent; 1]>,
     /// Caches the committed state with a prefix of `events`.
     overlay: Overlay,
 }
 
 /// An event that reads count, although the committed window state does not have it yet.
 #[derive(Debug)]
-struct PendingEvent {
+struct AnnouncedEvent {
     /// The partition of the write.
     source: PartitionId,
     announcement: Announcement,
@@ -93,7 +93,7 @@ enum Attempt {
     Superseded,
 }
 
-impl PendingEvents {
+impl AnnouncedEvents {
     pub(super) fn is_empty(&self) -> bool {
         self.entities.is_empty()
     }
@@ -129,7 +129,7 @@ impl PendingEvents {
         let values = if read.id.only_announces {
             None
         } else if let Some(entity) = &mut entity
-            && !Mutant::IgnoresPendingEvents.is_on()
+            && !Mutant::IgnoresAnnouncedEvents.is_on()
         {
             self.budget.refill(now_us);
             let budget = &mut self.budget;
@@ -139,7 +139,7 @@ impl PendingEvents {
         };
 
         let Some(announcement) = read.announcement.take() else { return Some(values) };
-        let event = PendingEvent {
+        let event = AnnouncedEvent {
             source,
             announcement,
             operation: read.id.operation,
@@ -180,7 +180,7 @@ impl PendingEvents {
         let row = delivered.row();
         let number = delivered.number();
         let is_announced =
-            |event: &PendingEvent| event.awaits(source, row) && event.announcement.may_be(number);
+            |event: &AnnouncedEvent| event.awaits(source, row) && event.announcement.may_be(number);
         if let Some(index) = entity.events.iter().position(is_announced) {
             let announced = &mut entity.events[index];
             if announced.announcement.event == packed {
@@ -195,7 +195,7 @@ impl PendingEvents {
         // Otherwise the overlay would have to be rebuilt.
         let announcement =
             Announcement { row, tenure: number.epoch, earliest: number, event: packed.to_vec() };
-        let event = PendingEvent {
+        let event = AnnouncedEvent {
             source,
             announcement,
             operation: 0,
@@ -214,7 +214,7 @@ impl PendingEvents {
             return;
         };
         let Entity { key, events, overlay, .. } = found.get_mut();
-        let is_folded = |event: &PendingEvent| event.folded_by == Some(seq);
+        let is_folded = |event: &AnnouncedEvent| event.folded_by == Some(seq);
 
         for event in events.iter().filter(|event| is_folded(event)) {
             self.bytes -= event.size(key);
@@ -347,7 +347,7 @@ impl Entity {
         budget: &mut FoldBudget,
         values_of: impl FnOnce(WindowState<'_>) -> Values,
     ) -> Option<Values> {
-        let unfolded = self.events[self.overlay.len()..].iter().map(PendingEvent::packed);
+        let unfolded = self.events[self.overlay.len()..].iter().map(AnnouncedEvent::packed);
         if !self.overlay.extend(committed, &plan.layout, unfolded, budget) {
             return None;
         }
@@ -363,7 +363,7 @@ impl Entity {
         // Only an announced event with a much later time makes this row too late. That event may be void, so
         // it must not cost the row its values. The row reads a state without the events after its own time.
         let earlier_events =
-            self.events.iter().map(PendingEvent::packed).filter(|event| event.time() <= time.0);
+            self.events.iter().map(AnnouncedEvent::packed).filter(|event| event.time() <= time.0);
         let mut earlier = Overlay::default();
         if !earlier.extend(committed, &plan.layout, earlier_events, budget) {
             return None;
@@ -372,7 +372,7 @@ impl Entity {
     }
 }
 
-impl PendingEvent {
+impl AnnouncedEvent {
     fn packed(&self) -> Event<'_> {
         Event(&self.announcement.event)
     }

@@ -26,25 +26,25 @@ const POSITION_MASK: u64 = (1 << POSITION_BITS) - 1;
 /// In a state map, the fields are the low 32 bits of the source and of the split. In an event map, both
 /// together hold [a position](Self::at_position). The tag itself does not record which form it has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SourceMark {
+pub struct SourceTag {
     source: u32,
     split: u32,
 }
 
-impl SourceMark {
+impl SourceTag {
     pub(super) const BYTES: usize = 8;
 
     /// The tag of a row in a state map. `source` is a hash of the source's name and its upstream table.
     pub(crate) fn new(source: u64, split: SplitId) -> Self {
-        SourceMark { source: source as u32, split: split.0 as u32 }
+        SourceTag { source: source as u32, split: split.0 as u32 }
     }
 
-    pub(crate) fn shares_source(self, other: SourceMark) -> bool {
+    pub(crate) fn shares_source(self, other: SourceTag) -> bool {
         self.source == other.source
     }
 
     /// Whether both tags are of the same source, and this one's split was opened first.
-    pub(crate) fn precedes(self, other: SourceMark) -> bool {
+    pub(crate) fn precedes(self, other: SourceTag) -> bool {
         let distance = other.split.wrapping_sub(self.split).cast_signed();
         self.shares_source(other) && distance > 0
     }
@@ -57,7 +57,7 @@ impl SourceMark {
     }
 
     /// Whether both tags are positions of the same source, and this one is earlier.
-    pub(crate) fn is_earlier_position(self, other: SourceMark) -> bool {
+    pub(crate) fn is_earlier_position(self, other: SourceTag) -> bool {
         let this = u64::from_le_bytes(self.pack());
         let other = u64::from_le_bytes(other.pack());
 
@@ -72,7 +72,7 @@ impl SourceMark {
 
     pub(super) fn unpack(packed: [u8; Self::BYTES]) -> Self {
         let bits = u64::from_le_bytes(packed);
-        SourceMark { source: (bits >> 32) as u32, split: bits as u32 }
+        SourceTag { source: (bits >> 32) as u32, split: bits as u32 }
     }
 }
 
@@ -82,7 +82,7 @@ mod tests {
 
     #[test]
     fn positions_are_ordered_only_within_a_source_and_across_their_overflow() {
-        let at = |source, position| SourceMark::at_position(ConnectorId(source), position);
+        let at = |source, position| SourceTag::at_position(ConnectorId(source), position);
         assert!(at(1, 5).is_earlier_position(at(1, 6)));
         assert!(at(1, POSITION_MASK).is_earlier_position(at(1, POSITION_MASK + 2)));
         for other in [at(1, 5), at(1, 4), at(2, 6)] {

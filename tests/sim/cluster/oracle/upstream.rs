@@ -1,4 +1,4 @@
-//! The three promises of a map of events whose [origin](crate::cluster::origin) keeps changing:
+//! The three promises of a map of events whose [origin](crate::cluster::upstream) keeps changing:
 //!
 //! 1. No served value ever changes.
 //! 2. Each event counts once.
@@ -21,7 +21,7 @@ use super::{History, Oracles, Verdict, ensure};
 use crate::{
     cluster::{
         Seen,
-        origin::{Event, Events},
+        upstream::{Event, Events},
     },
     grid,
     orders::{
@@ -123,7 +123,7 @@ fn check_revision(old: RowRef<'_>, new: RowRef<'_>) -> Verdict {
 
 impl Oracles {
     /// In the end the map has had exactly the events of its origin, and their copies equal what was served.
-    pub(crate) fn check_origin(
+    pub(crate) fn check_upstream(
         &self,
         view: &View,
         setup: Setup,

@@ -15,7 +15,7 @@
 //! ```
 
 use embergrid_base::row::{
-    Column, Kind, ORIGIN_PREFIX, RowRef, Scalar, Schema,
+    Column, Kind, PROVENANCE_PREFIX, RowRef, Scalar, Schema,
     rolling_file::{Aggregate, Feature},
 };
 use embergrid_types::{Digest, KeyRef};
@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 use super::{Event, Layout, timeline::take_section};
-use crate::expr::{Expr, Source, StepBudget};
+use crate::expr::{Expr, RowInput, StepBudget};
 
 /// 64 bits of the BLAKE3 hash of one entity, such as the card `c-1`. Rows are removed by it, so a client who
 /// chooses a device id must not be able to hit the tag of another.
@@ -53,8 +53,8 @@ impl Tag {
     }
 
     /// The tags of a packed provenance.
-    pub fn unpack(origin: &[u8]) -> impl Iterator<Item = Tag> {
-        origin.as_chunks().0.iter().copied().map(Tag)
+    pub fn unpack(provenance: &[u8]) -> impl Iterator<Item = Tag> {
+        provenance.as_chunks().0.iter().copied().map(Tag)
     }
 }
 
@@ -77,7 +77,7 @@ impl EntityKind {
         // The expression gets a step budget of its own, so that the row's other expressions cannot use it up
         // and leave a value without provenance.
         let steps = StepBudget::for_row();
-        let tag = self.value.with_scalar(&Source::row(row, key, &steps), |value| match value {
+        let tag = self.value.with_scalar(&RowInput::row(row, key, &steps), |value| match value {
             Scalar::I64(number) => Some(Tag::of_key(&self.name, KeyRef::I64(number))),
             Scalar::Str(text) => Some(Tag::of(&self.name, text.as_bytes())),
             Scalar::Bytes(bytes) => Some(Tag::of(&self.name, bytes)),
@@ -88,7 +88,7 @@ impl EntityKind {
 }
 
 /// The packed provenance of the values of a row.
-pub(super) fn of_row(entities: &[EntityKind], row: &Source<'_>) -> SmallVec<[u8; 32]> {
+pub(super) fn of_row(entities: &[EntityKind], row: &RowInput<'_>) -> SmallVec<[u8; 32]> {
     entities.iter().filter_map(|entity| entity.tag(row.as_row()?, row.key())).flat_map(|tag| tag.0).collect()
 }
 
@@ -98,22 +98,22 @@ pub(super) fn split(mut sample: &[u8]) -> Option<(&[u8], &[u8])> {
     if sample.is_empty() {
         return None;
     }
-    let origin = take_section(&mut sample);
-    Some((origin, sample))
+    let provenance = take_section(&mut sample);
+    Some((provenance, sample))
 }
 
 impl Event<'_> {
     /// The tags in the provenance of all its values.
     pub fn tags(self, layout: &Layout) -> impl Iterator<Item = Tag> {
         let traced = layout.series.iter().zip(self.samples()).filter(|(series, _)| series.is_traced);
-        traced.filter_map(|(_, sample)| split(sample?)).flat_map(|(origin, _)| Tag::unpack(origin))
+        traced.filter_map(|(_, sample)| split(sample?)).flat_map(|(provenance, _)| Tag::unpack(provenance))
     }
 }
 
 /// Returns a sample of a traced series, or an empty one if its provenance has an erased tag.
 pub(super) fn unless_erased<'a>(sample: &'a [u8], is_erased: &mut dyn FnMut(Tag) -> bool) -> &'a [u8] {
-    if let Some((origin, _)) = split(sample)
-        && Tag::unpack(origin).any(is_erased)
+    if let Some((provenance, _)) = split(sample)
+        && Tag::unpack(provenance).any(is_erased)
     {
         return &[];
     }
@@ -134,11 +134,11 @@ pub(crate) fn copies_text(feature: &Feature, schema: &Schema) -> bool {
 }
 
 /// The hidden column for the provenance of a feature's value.
-pub(crate) fn origin_column(feature: &Feature) -> Column {
-    Column::derived(format!("{ORIGIN_PREFIX}{}", feature.name), Kind::Bytes)
+pub(crate) fn provenance_column(feature: &Feature) -> Column {
+    Column::derived(format!("{PROVENANCE_PREFIX}{}", feature.name), Kind::Bytes)
 }
 
-/// The index of the [`origin_column`] of the feature in `column`; none if it has none.
-pub(crate) fn origin_of(schema: &Schema, column: usize) -> Option<usize> {
-    schema.column(&format!("{ORIGIN_PREFIX}{}", schema.columns()[column].name))
+/// The index of the [`provenance_column`] of the feature in `column`; none if it has none.
+pub(crate) fn provenance_of(schema: &Schema, column: usize) -> Option<usize> {
+    schema.column(&format!("{PROVENANCE_PREFIX}{}", schema.columns()[column].name))
 }

@@ -10,7 +10,7 @@ pub(super) const LAST_SHOP: &str = "[rolling]\nentity = 'card'\ntime = 'time'\nl
 pub(super) const FIRST_AMOUNT: &str = "[[context.windows]]\nentity = 'shop'\nfeatures = [\
     { name = 'first', agg = 'first', of = 'amount', over = '10s' }, { name = 'sum', agg = 'sum', of = 'amount', over = '10s' }]\n";
 
-fn origin(map: &Payments, row: &str, feature: &str) -> Vec<Tag> {
+fn provenance(map: &Payments, row: &str, feature: &str) -> Vec<Tag> {
     let record = map.record(row).unwrap();
     let column = map.schema().require(&format!("__from_{feature}")).unwrap();
     let row = RowRef::new(map.schema(), record.value()).unwrap();
@@ -18,19 +18,19 @@ fn origin(map: &Payments, row: &str, feature: &str) -> Vec<Tag> {
 }
 
 #[test]
-fn a_copy_keeps_its_origin_when_its_row_is_labelled() {
+fn a_copy_keeps_its_provenance_when_its_row_is_labelled() {
     let mut map = Payments::new(&[LAST_SHOP, FIRST_AMOUNT]);
     map.pay("a1", &[]);
     map.pay("b2", &[("shop", Scalar::Str("t"))]);
     map.pay("c3", &[]);
-    assert_eq!(origin(&map, "a1", "first"), []);
+    assert_eq!(provenance(&map, "a1", "first"), []);
 
     map.update("c3", "SET loss = 2");
-    assert_eq!(origin(&map, "c3", "first"), [Tag::of("card", b"a"), Tag::of("shop", b"s")]);
+    assert_eq!(provenance(&map, "c3", "first"), [Tag::of("card", b"a"), Tag::of("shop", b"s")]);
 }
 
 #[test]
-fn the_origin_of_a_sequence_names_each_entity_of_its_events_once() {
+fn the_provenance_of_a_sequence_names_each_entity_of_its_events_once() {
     let windows = SALES.replace("'count'", "'sequence', of = ['amount'], n = 3");
     let mut map = Payments::new(&[ROLLING, &windows]);
     for row in ["a1", "b2", "a3", "c4"] {
@@ -38,19 +38,19 @@ fn the_origin_of_a_sequence_names_each_entity_of_its_events_once() {
     }
     let mut tags = [Tag::of("card", b"a"), Tag::of("card", b"b"), Tag::of("shop", b"s")];
     tags.sort();
-    assert_eq!(origin(&map, "c4", "sales"), tags);
+    assert_eq!(provenance(&map, "c4", "sales"), tags);
 }
 
 #[test]
-fn the_longest_text_has_room_for_its_origin() {
+fn the_longest_text_has_room_for_its_provenance() {
     let mut map = Payments::new(&[LAST_SHOP, FIRST_AMOUNT]);
     let shop = "s".repeat(254);
     map.pay("a1", &[("shop", Scalar::Str(&shop))]);
     assert!(map.pay("a2", &[])[0].contains(&format!(" {shop} ")));
-    assert_eq!(origin(&map, "a2", "last_shop"), [Tag::of("shop", shop.as_bytes())]);
+    assert_eq!(provenance(&map, "a2", "last_shop"), [Tag::of("shop", shop.as_bytes())]);
 }
 
 #[test]
-fn a_map_without_other_entities_has_no_origins() {
+fn a_map_without_other_entities_has_no_provenance() {
     assert_eq!(Payments::new(&[LAST_SHOP]).schema().column("__from_last_shop"), None);
 }

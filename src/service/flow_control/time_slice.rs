@@ -2,7 +2,7 @@
 //! slice), then yields to the other tasks of its thread.
 //!
 //! Tokio never preempts a task, so long work would otherwise delay all connections of the thread.
-//! [`SessionTurns`] measures its slices by the clock, and [`Turns`] by counting steps of work.
+//! [`SessionSlices`] measures its slices by the clock, and [`TimeSlices`] by counting steps of work.
 
 use std::{
     pin::Pin,
@@ -10,7 +10,7 @@ use std::{
     task::{Context, Poll},
 };
 
-use embergrid_definitions::expr::{StepBudget, TURN_STEPS};
+use embergrid_definitions::expr::{SLICE_STEPS, StepBudget};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     task::{JoinHandle, yield_now},
@@ -38,16 +38,16 @@ impl Pause {
 /// so each batch is sized by the speed of the one before. Work is counted in bytes of parsed update text, or
 /// their equivalent.
 #[derive(Debug)]
-pub(crate) struct SessionTurns {
+pub(crate) struct SessionSlices {
     batch_work: u64,
     /// The time that the batches of this slice have taken.
     spent_us: u64,
     pause: Pause,
 }
 
-impl SessionTurns {
+impl SessionSlices {
     /// The time after which a session pauses.
-    const TURN_US: u64 = 1_000;
+    const SLICE_US: u64 = 1_000;
     /// The time that a batch should take. With shorter ones, replication sends more and smaller frames.
     const BATCH_US: u64 = 2_000;
     /// The least work of a full batch. The time of a smaller one is mostly overhead, and tells no speed.
@@ -56,7 +56,7 @@ impl SessionTurns {
     const MAX_WORK: u64 = 4 << 10;
 
     pub(crate) fn new() -> Self {
-        SessionTurns { batch_work: Self::MAX_WORK, spent_us: 0, pause: Pause::default() }
+        SessionSlices { batch_work: Self::MAX_WORK, spent_us: 0, pause: Pause::default() }
     }
 
     /// The work at which the next batch is full, if it may take `slack` times as long as usual.
@@ -78,8 +78,8 @@ impl SessionTurns {
     }
 
     /// Waits for the next slice, if this one is used up.
-    pub(crate) fn poll_turn(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        if self.spent_us < Self::TURN_US {
+    pub(crate) fn poll_slice(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        if self.spent_us < Self::SLICE_US {
             return Poll::Ready(());
         }
         self.pause.poll(cx).map(|()| self.spent_us = 0)
@@ -88,19 +88,19 @@ impl SessionTurns {
 
 /// The time slices of a scan.
 #[derive(Debug)]
-pub(crate) struct Turns {
+pub(crate) struct TimeSlices {
     /// The remaining budget of the current slice.
     steps: StepBudget,
     /// The thread's [`AT_WORK`] permit; `None` between slices.
     permit: Option<OwnedSemaphorePermit>,
 }
 
-impl Turns {
+impl TimeSlices {
     /// Begins the first slice.
     pub(crate) async fn begin() -> Self {
-        let mut turns = Turns { steps: StepBudget::new(0), permit: None };
-        turns.next().await;
-        turns
+        let mut slices = TimeSlices { steps: StepBudget::new(0), permit: None };
+        slices.next().await;
+        slices
     }
 
     /// Records work done. If that exhausts the slice, waits for the next one; the scan may be dropped while
@@ -119,7 +119,7 @@ impl Turns {
 
         // Yield after acquiring the permit: otherwise this scan would run directly after the previous one.
         yield_now().await;
-        self.steps = StepBudget::new(TURN_STEPS);
+        self.steps = StepBudget::new(SLICE_STEPS);
     }
 }
 
@@ -141,39 +141,39 @@ mod tests {
 
     #[test]
     fn a_batch_is_sized_by_the_speed_of_the_last_full_one() {
-        let mut turns = SessionTurns::new();
+        let mut slices = SessionSlices::new();
         let batches = [(4_096, 8_000), (4, 5_000), (1_024, 1_000), (2_048, 0), (4_096, 1_000_000)];
         let sizes = batches.map(|(work, took_us)| {
-            turns.record(work, took_us);
-            turns.batch_work(1)
+            slices.record(work, took_us);
+            slices.batch_work(1)
         });
-        assert_eq!(sizes, [1_024, 1_024, 2_048, SessionTurns::MAX_WORK, SessionTurns::MIN_WORK]);
+        assert_eq!(sizes, [1_024, 1_024, 2_048, SessionSlices::MAX_WORK, SessionSlices::MIN_WORK]);
     }
 
     #[tokio::test]
-    async fn a_session_pauses_when_its_batches_add_up_to_a_turn() {
-        let mut turns = SessionTurns::new();
+    async fn a_session_pauses_when_its_batches_add_up_to_a_slice() {
+        let mut slices = SessionSlices::new();
         let mut cx = Context::from_waker(std::task::Waker::noop());
-        turns.record(4, SessionTurns::TURN_US);
-        turns.end();
+        slices.record(4, SessionSlices::SLICE_US);
+        slices.end();
         for _ in 0..2 {
-            assert!(turns.poll_turn(&mut cx).is_ready());
-            turns.record(4, SessionTurns::TURN_US / 2);
+            assert!(slices.poll_slice(&mut cx).is_ready());
+            slices.record(4, SessionSlices::SLICE_US / 2);
         }
-        assert!(turns.poll_turn(&mut cx).is_pending());
-        std::future::poll_fn(|cx| turns.poll_turn(cx)).await;
-        assert!(turns.poll_turn(&mut cx).is_ready());
+        assert!(slices.poll_slice(&mut cx).is_pending());
+        std::future::poll_fn(|cx| slices.poll_slice(cx)).await;
+        assert!(slices.poll_slice(&mut cx).is_ready());
     }
 
     #[tokio::test]
     async fn other_tasks_never_wait_for_many_scans() {
         let scanned = Arc::new(AtomicUsize::new(0));
         let scan = |scanned: Arc<AtomicUsize>| async move {
-            let mut turns = Turns::begin().await;
+            let mut slices = TimeSlices::begin().await;
             for _ in 0..5 {
                 scanned.fetch_add(1, Relaxed);
-                turns.spend(TURN_STEPS / 2).await;
-                turns.spend(TURN_STEPS / 2).await;
+                slices.spend(SLICE_STEPS / 2).await;
+                slices.spend(SLICE_STEPS / 2).await;
             }
         };
         let scans: Vec<_> = (0..20).map(|_| tokio::spawn(scan(scanned.clone()))).collect();

@@ -1,5 +1,5 @@
-//! Runs whose source reads the simulated [`Origin`]: when its table changes, and when the features of its map
-//! get copies.
+//! Runs whose source reads the simulated [`Upstream`]: when its table changes, and when the features of its
+//! map get copies.
 
 use embergrid_core::mapping::Mapping;
 use embergrid_types::PartitionId;
@@ -9,7 +9,7 @@ use crate::{
         clock,
         events::Event,
         oracle::Verdict,
-        origin::Origin,
+        upstream::Upstream,
         world::{PARTITIONS, World},
     },
     orders::{self, COPIES, Protocol, Setup},
@@ -29,43 +29,43 @@ impl World {
     }
 
     /// Changes the table, repeats its last transactions, or resyncs it.
-    pub(super) fn change_origin(&mut self, setup: Setup) {
-        if setup.has_one_writer && !self.has_origin_settled() {
+    pub(super) fn change_upstream(&mut self, setup: Setup) {
+        if setup.has_one_writer && !self.has_upstream_settled() {
             return self.after(POLL_US, Event::Produce);
         }
 
-        let mut origin = self.connectors.origin.take().unwrap_or_else(|| self.new_origin(setup));
+        let mut upstream = self.connectors.upstream.take().unwrap_or_else(|| self.new_upstream(setup));
         let now = clock::elapsed(self.now_us);
 
         // A single writer has few turns, so it does more in each.
         let (resync_percent, merchant_percent) = if setup.has_one_writer { (4, 90) } else { (1, 12) };
         let records = if self.dice.percent(resync_percent) {
             self.seen.resyncs += 1;
-            origin.resync(&mut self.dice, now)
+            upstream.resync(&mut self.dice, now)
         } else if setup.protocol == Protocol::Debezium && self.dice.percent(10) {
             self.seen.redeliveries += 1;
-            origin.repeat(if setup.has_one_writer { 1 } else { self.dice.between(1, 8) as usize })
+            upstream.repeat(if setup.has_one_writer { 1 } else { self.dice.between(1, 8) as usize })
         } else {
-            origin.commit(&mut self.dice, merchant_percent, now)
+            upstream.commit(&mut self.dice, merchant_percent, now)
         };
         for decoded in records {
             self.connectors.topic.push(decoded, self.now_us);
         }
-        self.connectors.origin = Some(origin);
+        self.connectors.upstream = Some(upstream);
         self.connectors.settled_us = None;
 
         let pause_us = self.dice.between(self.plan.pause_us / 2, self.plan.pause_us * 3);
         self.after(pause_us, Event::Produce);
     }
 
-    fn new_origin(&self, setup: Setup) -> Origin {
+    fn new_upstream(&self, setup: Setup) -> Upstream {
         let source = &self.control.latest().sources()[SOURCE];
         let map = &self.view.maps[&source.connector.map];
-        Origin::new(setup, Mapping::new(&source.spec, map, &Default::default()).unwrap())
+        Upstream::new(setup, Mapping::new(&source.spec, map, &Default::default()).unwrap())
     }
 
     /// Whether all records have been applied for [`PAUSE_US`], and their events are delivered.
-    fn has_origin_settled(&mut self) -> bool {
+    fn has_upstream_settled(&mut self) -> bool {
         if self.connectors.settled_us.is_none() {
             let source = &self.control.latest().sources()[SOURCE];
             let is_applied = |partition| self.oracles.has_applied(&self.connectors.topic, source, partition);
@@ -94,10 +94,10 @@ impl World {
     }
 
     /// The source has caught up, and all backfills are done.
-    pub(super) fn check_origin(&mut self) -> Verdict {
-        let (Some(setup), Some(origin)) = (self.connectors.setup, &self.connectors.origin) else {
+    pub(super) fn check_upstream(&mut self) -> Verdict {
+        let (Some(setup), Some(upstream)) = (self.connectors.setup, &self.connectors.upstream) else {
             return Ok(());
         };
-        self.oracles.check_origin(&self.view, setup, &origin.events, &mut self.seen)
+        self.oracles.check_upstream(&self.view, setup, &upstream.events, &mut self.seen)
     }
 }

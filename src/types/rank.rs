@@ -25,7 +25,7 @@ impl WindowKey {
 
 /// The place of a row among those of its batch that read one window state, or count in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Turn {
+pub struct BatchRank {
     /// The window state.
     pub window: WindowKey,
     /// A random number that identifies the batch.

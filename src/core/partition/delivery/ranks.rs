@@ -12,9 +12,9 @@
 use std::collections::BTreeMap;
 
 use embergrid_base::{mutant::Mutant, topology::partition_of_hash};
-use embergrid_types::{MapId, PartitionId, Turn, WindowKey, placement_hash};
+use embergrid_types::{BatchRank, MapId, PartitionId, WindowKey, placement_hash};
 
-use super::pending::Values;
+use super::announced::Values;
 use crate::partition::{
     messages::{
         effect::Effect,
@@ -38,16 +38,17 @@ pub(crate) enum Arrival {
     Skip,
 }
 
-/// The reorder buffer of one partition. A [`Turn`] names a window state, a batch, and a rank in that batch.
+/// The reorder buffer of one partition. A [`BatchRank`] names a window state, a batch, and a rank in that
+/// batch.
 #[derive(Debug, Default)]
-pub(crate) struct Turns {
+pub(crate) struct RankCursors {
     /// The progress of the recent batches, by window state and batch.
     cursors: BTreeMap<(WindowKey, u64), Cursor>,
     /// The messages that wait for a lower rank.
-    held: BTreeMap<Turn, Arrival>,
+    held: BTreeMap<BatchRank, Arrival>,
     /// The answers to the reads that announce no event. A repeat of such a read gets the first answer,
     /// because a new one would count later rows of the batch. Other reads keep their answer with their event.
-    answers: BTreeMap<Turn, (ReadId, Values)>,
+    answers: BTreeMap<BatchRank, (ReadId, Values)>,
     /// The approximate size of the three maps.
     bytes: usize,
 }
@@ -61,49 +62,49 @@ struct Cursor {
     used_us: u64,
 }
 
-impl Turns {
+impl RankCursors {
     pub(super) fn is_empty(&self) -> bool {
         self.cursors.is_empty()
     }
 
     /// Takes the message for a rank. Returns it if it need not wait, and otherwise holds it for
     /// [`pop_due`](Self::pop_due).
-    pub(crate) fn arrive(&mut self, turn: Turn, arrival: Arrival, now_us: u64) -> Option<Arrival> {
+    pub(crate) fn arrive(&mut self, batch_rank: BatchRank, arrival: Arrival, now_us: u64) -> Option<Arrival> {
         if self.bytes > MAX_BYTES {
             self.evict_older_half();
         }
 
-        let cursor = self.cursors.entry((turn.window, turn.batch)).or_insert_with(|| {
+        let cursor = self.cursors.entry((batch_rank.window, batch_rank.batch)).or_insert_with(|| {
             self.bytes += ITEM_BYTES;
             Cursor::default()
         });
         cursor.used_us = now_us;
-        if turn.rank <= cursor.due || Mutant::IgnoresTurns.is_on() {
+        if batch_rank.rank <= cursor.due || Mutant::IgnoresRanks.is_on() {
             return Some(arrival);
         }
 
         match &arrival {
             // An overdue read gives up on the ranks that are missing. It is still held for a moment, so that
             // `pop_due` returns it after the lower ranks that have arrived.
-            Arrival::Read(_, read) if read.is_overdue => cursor.due = turn.rank,
+            Arrival::Read(_, read) if read.is_overdue => cursor.due = batch_rank.rank,
             // A skip must not replace a held read of its rank.
-            Arrival::Skip if self.held.contains_key(&turn) => return None,
+            Arrival::Skip if self.held.contains_key(&batch_rank) => return None,
             _ => {}
         }
 
         self.bytes += arrival.size();
-        if let Some(replaced) = self.held.insert(turn, arrival) {
+        if let Some(replaced) = self.held.insert(batch_rank, arrival) {
             self.bytes -= replaced.size();
         }
         None
     }
 
-    /// Removes the held message with the lowest rank for the batch and the window state of `turn`, if it need
-    /// not wait any longer.
-    pub(crate) fn pop_due(&mut self, turn: Turn) -> Option<(Turn, Arrival)> {
-        let all_ranks = Turn { rank: 0, ..turn }..=Turn { rank: u8::MAX, ..turn };
+    /// Removes the held message with the lowest rank for the batch and the window state of `batch_rank`, if
+    /// it need not wait any longer.
+    pub(crate) fn pop_due(&mut self, batch_rank: BatchRank) -> Option<(BatchRank, Arrival)> {
+        let all_ranks = BatchRank { rank: 0, ..batch_rank }..=BatchRank { rank: u8::MAX, ..batch_rank };
         let (&first, _) = self.held.range(all_ranks).next()?;
-        let cursor = self.cursors.get(&(turn.window, turn.batch))?;
+        let cursor = self.cursors.get(&(batch_rank.window, batch_rank.batch))?;
         if first.rank > cursor.due {
             return None;
         }
@@ -114,27 +115,27 @@ impl Turns {
     }
 
     /// Notes that a rank has been answered or skipped, so that the next one need not wait.
-    pub(crate) fn pass(&mut self, turn: Turn) {
-        if let Some(cursor) = self.cursors.get_mut(&(turn.window, turn.batch)) {
-            cursor.due = cursor.due.max(turn.rank.saturating_add(1));
+    pub(crate) fn pass(&mut self, batch_rank: BatchRank) {
+        if let Some(cursor) = self.cursors.get_mut(&(batch_rank.window, batch_rank.batch)) {
+            cursor.due = cursor.due.max(batch_rank.rank.saturating_add(1));
         }
     }
 
-    pub(crate) fn is_held(&self, turn: Turn) -> bool {
-        self.held.contains_key(&turn)
+    pub(crate) fn is_held(&self, batch_rank: BatchRank) -> bool {
+        self.held.contains_key(&batch_rank)
     }
 
     /// Keeps the answer to a read for its repeats.
-    pub(crate) fn keep_answer(&mut self, turn: Turn, read: ReadId, values: Values) {
+    pub(crate) fn keep_answer(&mut self, batch_rank: BatchRank, read: ReadId, values: Values) {
         self.bytes += answer_size(&values);
-        if let Some((_, replaced)) = self.answers.insert(turn, (read, values)) {
+        if let Some((_, replaced)) = self.answers.insert(batch_rank, (read, values)) {
             self.bytes -= answer_size(&replaced);
         }
     }
 
     /// The [kept](Self::keep_answer) answer, if this read is a repeat.
-    pub(crate) fn kept_answer(&self, turn: Turn, read: ReadId) -> Option<Values> {
-        match self.answers.get(&turn) {
+    pub(crate) fn kept_answer(&self, batch_rank: BatchRank, read: ReadId) -> Option<Values> {
+        match self.answers.get(&batch_rank) {
             Some((answered, values)) if *answered == read => Some(values.clone()),
             _ => None,
         }
@@ -151,8 +152,8 @@ impl Turns {
         let row = delivered.row();
 
         // An event does not name its batch, so the messages of all batches for the window state are searched.
-        for (turn, arrival) in self.held.range_mut(Turn { window, batch: 0, rank: 0 }..) {
-            if turn.window != window {
+        for (batch_rank, arrival) in self.held.range_mut(BatchRank { window, batch: 0, rank: 0 }..) {
+            if batch_rank.window != window {
                 break;
             }
             if let Arrival::Read(_, read) = arrival
@@ -180,10 +181,10 @@ impl Turns {
 
     /// Drops the batches whose last message came before `before_us`.
     pub(super) fn evict(&mut self, before_us: u64) {
-        let Turns { cursors, held, answers, bytes } = self;
+        let RankCursors { cursors, held, answers, bytes } = self;
         cursors.retain(|_, cursor| cursor.used_us >= before_us);
-        held.retain(|turn, _| cursors.contains_key(&(turn.window, turn.batch)));
-        answers.retain(|turn, _| cursors.contains_key(&(turn.window, turn.batch)));
+        held.retain(|batch_rank, _| cursors.contains_key(&(batch_rank.window, batch_rank.batch)));
+        answers.retain(|batch_rank, _| cursors.contains_key(&(batch_rank.window, batch_rank.batch)));
 
         let held_bytes: usize = held.values().map(Arrival::size).sum();
         let answer_bytes: usize = answers.values().map(|(_, values)| answer_size(values)).sum();
@@ -204,20 +205,20 @@ fn answer_size(values: &Values) -> usize {
     ITEM_BYTES + values.as_ref().map_or(0, |row| row.len())
 }
 
-/// Removes the ranks that a write does not need from `turns`, and sends a skip for each, so that the later
+/// Removes the ranks that a write does not need from `ranks`, and sends a skip for each, so that the later
 /// rows of its batch do not wait for them. The partition of the write calls this.
 #[inline]
-pub(crate) fn skip_turns(
-    turns: &mut Vec<Turn>,
-    is_needed: impl Fn(&Turn) -> bool,
+pub(crate) fn skip_ranks(
+    ranks: &mut Vec<BatchRank>,
+    is_needed: impl Fn(&BatchRank) -> bool,
     env: &ReplicaEnv,
     effects: &mut Vec<Effect>,
 ) {
-    if turns.is_empty() {
+    if ranks.is_empty() {
         return;
     }
-    for turn in turns.extract_if(.., |turn| !is_needed(turn)) {
-        let target = partition_of_hash(turn.window.entity, env.partitions);
-        effects.push(Effect::exchange(target, Exchange::Skip(turn)));
+    for batch_rank in ranks.extract_if(.., |batch_rank| !is_needed(batch_rank)) {
+        let target = partition_of_hash(batch_rank.window.entity, env.partitions);
+        effects.push(Effect::exchange(target, Exchange::Skip(batch_rank)));
     }
 }
