@@ -10,7 +10,7 @@ use embergrid_types::{Error, Result, TimeUnit, check_expression_length};
 use sqlparser::ast::{BinaryOperator, Expr, Value as Literal, ValueWithSpan};
 
 use super::{
-    Compiler, Typed, at,
+    Compiler, Typed, at, constant_text,
     fields::{among_compared, demanded},
     start, timestamp,
 };
@@ -169,18 +169,21 @@ impl Compiler<'_> {
 
         let escape = match escape.map(|tree| self.expr(tree, depth)).transpose()? {
             None => None,
-            Some((Node::Constant(Value::Str(text)), _)) if text.chars().count() == 1 => text.chars().next(),
-            Some(_) => return Err(Error::invalid(format!("ESCAPE takes one character{}", at(pattern)))),
+            Some(typed) => match constant_text(&typed) {
+                Some(text) if text.chars().count() == 1 => text.chars().next(),
+                _ => return Err(Error::invalid(format!("ESCAPE takes one character{}", at(pattern)))),
+            },
         };
 
-        let (Node::Constant(Value::Str(text)), _) = self.expr(pattern, depth)? else {
+        let compiled = self.expr(pattern, depth)?;
+        let Some(text) = constant_text(&compiled) else {
             return Err(Error::invalid(format!(
                 "the pattern of LIKE must be a literal or a parameter{}",
                 at(pattern)
             )));
         };
-        check_expression_length(&text).map_err(|error| error.within("the pattern of LIKE"))?;
-        let Some(pattern) = Pattern::new(&text, escape, ignore_case) else {
+        check_expression_length(text).map_err(|error| error.within("the pattern of LIKE"))?;
+        let Some(pattern) = Pattern::new(text, escape, ignore_case) else {
             return Err(Error::invalid(format!("the pattern ends with its escape character{}", at(pattern))));
         };
         Ok(Function::Like { pattern: pattern.into(), negated }.of([node], Type::Bool))

@@ -4,7 +4,7 @@
 use embergrid_types::{Error, Result};
 use sqlparser::ast::{BinaryOperator, CastKind, DataType, Expr, TrimWhereField, Value as Literal};
 
-use super::{Compiler, Typed, at, converted};
+use super::{Compiler, Typed, at, constant_text, converted};
 use crate::expr::{
     cast::Target,
     function::Function,
@@ -120,7 +120,7 @@ impl Compiler<'_> {
     fn pattern(
         &self,
         of_type: Type,
-        ((pattern, _), tree): (Typed, &Expr),
+        (pattern, tree): (Typed, &Expr),
         ignores_case: bool,
         group: usize,
     ) -> Result<Regex> {
@@ -129,11 +129,11 @@ impl Compiler<'_> {
         if !of_type.fits(Type::Str) {
             return Err(refuse(&format!("it matches text, not {of_type}")));
         }
-        let Node::Constant(Value::Str(pattern)) = pattern else {
+        let Some(pattern) = constant_text(&pattern) else {
             return Err(refuse("it must be a text in quotes"));
         };
 
-        let regex = Regex::new(&pattern, ignores_case, group).map_err(|why| refuse(&why))?;
+        let regex = Regex::new(pattern, ignores_case, group).map_err(|why| refuse(&why))?;
         self.regex_bytes.update(|bytes| bytes + regex.bytes());
         if self.regex_bytes.get() > regex::MAX_BYTES {
             return Err(refuse(regex::TOO_LARGE));
