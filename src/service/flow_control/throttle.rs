@@ -35,7 +35,7 @@ pub(crate) const MIN_BULK_LEN: usize = 2;
 /// The moving average of lengths gives a new length the weight `1 / AVERAGED_LENS`.
 const AVERAGED_LENS: usize = 16;
 /// With this many operations in flight, all further writes of a session count as a bulk write.
-pub(crate) const BULK_IN_FLIGHT: usize = 64;
+const BULK_IN_FLIGHT: usize = 64;
 /// The longest wait at the head of a line. The congestion may come from writes that are not throttled.
 const MAX_HEAD_WAIT: Duration = Duration::from_millis(100);
 /// The longest wait in all, however long the line is: the deadlines of operations run meanwhile.
@@ -47,6 +47,13 @@ const MAX_SUBMIT_WAIT: Duration = Duration::from_millis(20);
 /// The most forwarded batches that wait. Each holds one of the 256 calls that a peer may make at a time,
 /// which Raft needs too.
 const MAX_FORWARDED: usize = 192;
+
+/// The length by which a session's writes are judged if it has many operations in flight, and otherwise
+/// `None`. Many short frames load a node as much as one long frame, so they count together.
+#[inline]
+pub(crate) fn in_flight_len(in_flight: usize) -> Option<usize> {
+    if in_flight >= BULK_IN_FLIGHT { Some(in_flight) } else { None }
+}
 
 /// The admission of bulk writes to a node.
 #[derive(Debug)]

@@ -37,7 +37,7 @@ use self::{
 use crate::{
     access::Caller,
     flow_control::{
-        throttle::{AwaitedPermit, BULK_IN_FLIGHT, MAX_COUNTED_LEN, Throttle},
+        throttle::{AwaitedPermit, MAX_COUNTED_LEN, Throttle, in_flight_len},
         time_slice::SessionSlices,
     },
     pipeline::{ANSWER_BYTES, Decoded, EncodedReplies, Operation, Pipeline},
@@ -323,10 +323,10 @@ impl Session {
     /// The congested queue for which this session's writes may have to wait, and the length by which they are
     /// judged.
     fn congested(&self) -> Option<(Queue, usize)> {
-        let len = match self.pipeline.under_way() {
-            many if many >= BULK_IN_FLIGHT => many,
-            _ if self.frame_len > 1 && self.grid.is_shared() => self.frame_len,
-            _ => return None,
+        let len = match in_flight_len(self.pipeline.under_way()) {
+            Some(many) => many,
+            None if self.frame_len > 1 && self.grid.is_shared() => self.frame_len,
+            None => return None,
         };
         Some((self.grid.congested()?, len))
     }

@@ -22,7 +22,7 @@ use slab::Slab;
 
 use super::{BATCH_BYTES, ForwardedBatch};
 use crate::{
-    flow_control::throttle::BULK_IN_FLIGHT,
+    flow_control::throttle::in_flight_len,
     pipeline::{
         answer::{Answer, AnswerSink},
         idempotency::KeyedWrite,
@@ -196,8 +196,7 @@ impl Forwarder {
 
     /// Sends queued batches, up to the limit of concurrent calls per node.
     pub(in crate::pipeline) fn send(&mut self, acknowledged_below: u64, timeout: Duration) {
-        let in_flight = self.under_way.len();
-        let writes = if in_flight >= BULK_IN_FLIGHT { in_flight } else { self.new_writes };
+        let writes = in_flight_len(self.under_way.len()).unwrap_or(self.new_writes);
 
         for (&node, outbox) in &mut self.nodes {
             while outbox.calls < CALLS_PER_NODE
