@@ -46,9 +46,9 @@ impl WeightCache {
         pack: impl FnOnce() -> Option<T>,
     ) -> Option<Arc<T>> {
         let key: Vec<_> = tensors.iter().map(Arc::as_ptr).collect();
-        let known = self.combined.borrow().get(&key).map(|(_, packed)| Arc::clone(packed));
-        if let Some(Ok(known)) = known.map(Arc::downcast) {
-            return Some(known);
+        let known = cached::<T>(self.combined.borrow().get(&key).map(|(_, packed)| packed));
+        if known.is_some() {
+            return known;
         }
 
         let packed = Arc::new(pack()?);
@@ -62,8 +62,8 @@ impl WeightCache {
         node: &Node,
         compile: impl FnOnce() -> Result<T, E>,
     ) -> Result<Arc<T>, E> {
-        let known = self.nodes.borrow().get(&std::ptr::from_ref(node)).cloned();
-        if let Some(Ok(known)) = known.map(Arc::downcast) {
+        let known = cached::<T>(self.nodes.borrow().get(&std::ptr::from_ref(node)));
+        if let Some(known) = known {
             return Ok(known);
         }
 
@@ -71,6 +71,12 @@ impl WeightCache {
         self.nodes.borrow_mut().insert(node, Arc::clone(&compiled) as _);
         Ok(compiled)
     }
+}
+
+/// The value of an entry. One of another type counts as missing, so that the caller replaces it.
+fn cached<T: Any + Send + Sync>(entry: Option<&Compiled>) -> Option<Arc<T>> {
+    let value: Compiled = Arc::clone(entry?);
+    value.downcast::<T>().ok()
 }
 
 #[cfg(test)]
