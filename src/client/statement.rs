@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use embergrid_base::row::Parameter;
-use embergrid_types::{Key, Result, shown_name};
+use embergrid_types::{Key, Result};
 
 use super::{IntoKey, Sql};
 use crate::wire::{encode_parameters, v1};
@@ -61,7 +61,7 @@ impl Statement {
 impl Lookup {
     fn encode(self) -> Result<v1::RowLookup> {
         let Lookup { name, map, key } = self;
-        let key = key.map_err(|error| error.within(format_args!("lookup `{}`", shown_name(&name))))?;
+        let key = key.map_err(|error| error.within_named("lookup", &name))?;
         let payload = v1::key::Payload::Packed(Bytes::copy_from_slice(key.packed()));
         Ok(v1::RowLookup { name, map, key: Some(v1::Key { payload: Some(payload), affinity: None }) })
     }

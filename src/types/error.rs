@@ -5,7 +5,10 @@ use std::{borrow::Cow, fmt};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{ErrorDetail, text::cut};
+use super::{
+    ErrorDetail,
+    text::{cut, shown_name},
+};
 
 /// The longest message and the longest hint, in bytes: an error does not repeat a whole request.
 const MAX_TEXT_BYTES: usize = 2048;
@@ -176,6 +179,13 @@ impl Error {
     pub fn within(mut self, context: impl fmt::Display) -> Self {
         self.message = bounded(format!("{context}: {}", self.message).into());
         self
+    }
+
+    /// Prefixes the message with the kind and the name of what failed, such as a lookup. The name may come
+    /// from a request, so it is cut and escaped.
+    #[must_use]
+    pub fn within_named(self, kind: &str, name: &str) -> Self {
+        self.within(format_args!("{kind} `{}`", shown_name(name)))
     }
 }
 

@@ -19,7 +19,7 @@ use embergrid_base::row::{
     rolling_file::{Feature, Rolling},
     schema_file::check_column,
 };
-use embergrid_types::{Error, Result, check_expression_length, check_name, shown_name};
+use embergrid_types::{Error, Result, check_expression_length, check_name};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -165,7 +165,7 @@ pub(super) fn check(
     for (index, computed) in spec.computed.iter().enumerate() {
         checker
             .add_computed(computed)
-            .map_err(|error| error.within(format_args!("computed column `{}`", shown_name(&computed.name))))
+            .map_err(|error| error.within_named("computed column", &computed.name))
             .map_err(SpecError::at(format!("computed.{index}")))?;
     }
     Ok(checker.enrichment)
@@ -199,7 +199,7 @@ impl Checker<'_> {
         for (index, spec) in context.lookups.iter().enumerate() {
             let lookup = self
                 .lookup(spec)
-                .map_err(|error| error.within(format_args!("lookup `{}`", shown_name(&spec.name))))
+                .map_err(|error| error.within_named("lookup", &spec.name))
                 .map_err(SpecError::at(format!("context.lookups.{index}")))?;
             self.enrichment.sections.push(Section::Lookup(lookup));
         }
@@ -210,13 +210,13 @@ impl Checker<'_> {
     fn windows(&mut self, spec: &WindowsSpec, path: &str) -> Checked<Windows> {
         let section = self
             .section(spec)
-            .map_err(|error| error.within(format_args!("windows of `{}`", shown_name(&spec.entity))))
+            .map_err(|error| error.within_named("windows of", &spec.entity))
             .map_err(SpecError::at(path))?;
 
         let first = self.features.len();
         for (index, feature) in spec.features.iter().enumerate() {
             self.add_feature(feature)
-                .map_err(|error| error.within(format_args!("feature `{}`", shown_name(&feature.name))))
+                .map_err(|error| error.within_named("feature", &feature.name))
                 .map_err(SpecError::at(format!("{path}.features.{index}")))?;
         }
         Ok(Windows { features: self.features[first..].to_vec(), ..section })

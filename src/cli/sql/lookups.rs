@@ -50,7 +50,7 @@ impl Lookups {
     /// Adds the lookups to a statement. Each key is read by the type of its map.
     pub(super) async fn add_to(&self, client: &Client, mut statement: Statement) -> Result<Statement> {
         for Lookup { name, map, key } in &self.lookups {
-            let within = |error: Error| error.within(format_args!("lookup `{}`", shown_name(name)));
+            let within = |error: Error| error.within_named("lookup", name);
             let kind = client.map(map).await.map_err(within)?.description().key_kind;
             let affinity = self.affinities.iter().find(|(of, _)| of == name).map(|(_, text)| text.as_str());
             statement = statement.lookup(name, map, Key::parse(key, kind, affinity).map_err(within)?);

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use axum::response::Response;
 use embergrid_base::row::{Parameters, Scalar, tuple};
 use embergrid_service::{RowLookup, SqlQuery, SqlResult, bounded_json::Object};
-use embergrid_types::{Result, shown_name};
+use embergrid_types::Result;
 use futures_util::StreamExt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -51,7 +51,7 @@ impl Lookup {
             .service
             .open_for_lookup(&call.caller, &self.map)
             .and_then(|view| decode::key(&view.map, self.key.to_string().as_bytes()))
-            .map_err(|error| error.within(format_args!("lookup `{}`", shown_name(&name))))?;
+            .map_err(|error| error.within_named("lookup", &name))?;
         Ok(RowLookup { name, map: self.map, key })
     }
 }

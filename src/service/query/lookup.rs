@@ -131,7 +131,7 @@ impl Service {
 
         let reads = Vec::from_iter(lookups.iter().map(|lookup| {
             self.look_up(caller, lookup, used, memory)
-                .map_err(|error| error.within(format_args!("lookup `{}`", shown_name(&lookup.name))))
+                .map_err(|error| error.within_named("lookup", &lookup.name))
         }));
         let mut unused = BTreeSet::new();
         for row in try_join_all(reads).await? {

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use embergrid_base::row::Column;
 use embergrid_client::wire::{decode_parameters, v1};
-use embergrid_types::{Result, shown_name};
+use embergrid_types::Result;
 
 use super::{RowLookup, SqlQuery};
 use crate::encoding::rows;
@@ -21,7 +21,7 @@ pub fn query(request: v1::SqlRequest) -> Result<SqlQuery> {
 }
 
 fn lookup(v1::RowLookup { name, map, key }: v1::RowLookup) -> Result<RowLookup> {
-    let key = rows::key(key).map_err(|error| error.within(format_args!("lookup `{}`", shown_name(&name))))?;
+    let key = rows::key(key).map_err(|error| error.within_named("lookup", &name))?;
     Ok(RowLookup { name, map, key })
 }
 
