@@ -20,7 +20,7 @@ use super::{
     policy::Issuer,
     reads::Reads,
     refresh::{Refresh, keep_missing_on_repeat},
-    stored_event::{keep_fixed_columns, mark_corrected},
+    stored_event::{EventChange, keep_fixed_columns, mark_corrected},
 };
 use crate::partition::{delivery::ranks::skip_ranks, messages::effect::Effect};
 
@@ -95,7 +95,7 @@ impl WritePath<'_> {
     fn compare_with_stored(&self, op: &Operation, write: &mut Write) -> Result<Refresh> {
         let meets_event = op.meets_stored_event(write);
         let is_correction = if meets_event {
-            keep_fixed_columns(op, write, &self.log)?
+            keep_fixed_columns(op, write, &self.log)? == EventChange::Corrected
         } else {
             keep_missing_on_repeat(op, write)?;
             false

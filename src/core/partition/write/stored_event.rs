@@ -92,16 +92,29 @@ impl Differences {
     }
 }
 
+/// What a write does to a stored event.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum EventChange {
+    /// It changes a column that only a correction may change.
+    Corrected,
+    /// It changes at most the columns that any write may set.
+    Uncorrected,
+}
+
 /// Reduces a write over a stored event to the changes that it may make. Returns whether it corrects the
 /// event.
 ///
 /// # Errors
 /// `conflict` if a client or a job changes a fixed column without being a correction, or asks for new scores.
 /// `invalid` if a correction dates the event in the future.
-pub(super) fn keep_fixed_columns(op: &Operation, write: &mut Write, log: &LogWriter<'_>) -> Result<bool> {
+pub(super) fn keep_fixed_columns(
+    op: &Operation,
+    write: &mut Write,
+    log: &LogWriter<'_>,
+) -> Result<EventChange> {
     let map = &*write.map;
-    let Some(schema) = map.map.schema() else { return Ok(false) };
-    let Some(old) = &write.old else { return Ok(false) };
+    let Some(schema) = map.map.schema() else { return Ok(EventChange::Uncorrected) };
+    let Some(old) = &write.old else { return Ok(EventChange::Uncorrected) };
     if !op.policy.keeps_scores {
         return Err(Error::conflict("the event is stored already, and is not scored a second time").hint(
             "`embergrid job score` renews the scores that no decision rests on; a dry run shows what the \
@@ -180,7 +193,7 @@ pub(super) fn keep_fixed_columns(op: &Operation, write: &mut Write, log: &LogWri
     if !uncounted.is_empty() {
         write.uncounted = Some(uncounted.into());
     }
-    Ok(!corrected.is_empty())
+    if corrected.is_empty() { Ok(EventChange::Uncorrected) } else { Ok(EventChange::Corrected) }
 }
 
 /// Records in the column [`CORRECTED`] that the row is corrected now.
