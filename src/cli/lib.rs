@@ -107,6 +107,13 @@ struct Global {
     ca: Option<OsString>,
 }
 
+impl Global {
+    /// The addresses of `--addr`, trimmed: clap splits at the commas, but keeps the spaces around them.
+    fn addresses(&self) -> Vec<String> {
+        self.addr.iter().map(|address| address.trim().to_owned()).collect()
+    }
+}
+
 #[derive(Debug, Subcommand)]
 enum Command {
     Demo(demo::Demo),
@@ -162,7 +169,7 @@ impl Cli {
             }
         }
 
-        let env = CommandEnv::new(output, self.global.addr, self.global.ca.map(PathBuf::from));
+        let env = CommandEnv::new(output, self.global.addresses(), self.global.ca.map(PathBuf::from));
         match self.command.run(&env) {
             Ok(()) => ExitCode::SUCCESS,
             Err(failure) => failure.report(output),
@@ -206,6 +213,12 @@ mod tests {
     use clap::CommandFactory;
 
     use super::*;
+
+    #[test]
+    fn spaces_around_addresses_are_ignored() {
+        let cli = Cli::try_parse_from(["embergrid", "--addr", "a:7700, b:7700 ", "demo"]).unwrap();
+        assert_eq!(cli.global.addresses(), ["a:7700", "b:7700"]);
+    }
 
     /// Calls `check` with every command and its full name, the groups included.
     fn for_each(command: &clap::Command, name: &str, check: &mut dyn FnMut(&clap::Command, &str)) {
