@@ -126,7 +126,7 @@ impl Grid {
             let Some(peer) = tenure.peers[other] else { continue };
             let may = match peer.standing {
                 Standing::Filled { is_heard } => {
-                    let is_busy = tenure.is_one_joining() || is_handing_over;
+                    let is_busy = tenure.is_any_joining() || is_handing_over;
                     !is_busy && is_heard && peer.lease.is_some() && peer.acked >= replica.committed
                 }
                 Standing::Proposed { open } => open < COPIES,
@@ -140,7 +140,7 @@ impl Grid {
         let has_all = replica.committed == replica.log.len()
             && tenure.peers[heir].is_some_and(|peer| peer.acked >= replica.log.len());
         let may = match tenure.phase {
-            Phase::Serving => has_all && !tenure.is_one_joining(),
+            Phase::Serving => has_all && !tenure.is_any_joining(),
             Phase::HandingOver { open } => open < COPIES,
             Phase::TakingOver { .. } => false,
         };

@@ -311,7 +311,7 @@ impl Tenure {
         }
     }
 
-    pub(crate) fn is_one_joining(&self) -> bool {
+    pub(crate) fn is_any_joining(&self) -> bool {
         self.peers.iter().flatten().any(|peer| matches!(peer.standing, Standing::Proposed { .. }))
     }
 }

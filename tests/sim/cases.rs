@@ -63,7 +63,7 @@ const ALWAYS: [(&str, Case); 22] = [
     ("erased_addresses_are_nowhere", erased_addresses_are_nowhere),
     ("context_counts_each_event_once", context_counts_each_event_once),
     ("connectors_move_each_record_once", connectors_move_each_record_once),
-    ("events_outlast_the_changes_of_their_origin", events_outlast_the_changes_of_their_upstream),
+    ("events_outlast_the_changes_of_their_upstream", events_outlast_the_changes_of_their_upstream),
     ("rows_survive_on_disks", rows_survive_on_disks),
     ("a_crash_after_a_replacement_is_survived", a_crash_after_a_replacement_is_survived),
     ("moves_refuse_no_write", moves_refuse_no_write),

@@ -65,7 +65,7 @@ impl Provider {
     /// That is so if its user is new and has grants, or if it is newer than the recorded token and states
     /// other groups or another name. Of tokens that were issued in the same second, none is the newer, so
     /// their groups add up.
-    pub fn is_news(&self, claims: &UserClaims) -> bool {
+    pub fn needs_recording(&self, claims: &UserClaims) -> bool {
         let Some(known) = self.users.get(&claims.subject) else { return !claims.groups.is_empty() };
         match claims.issued_at.cmp(&known.issued_at) {
             Ordering::Less => false,
@@ -77,8 +77,8 @@ impl Provider {
         }
     }
 
-    /// The name and the groups that are recorded for a token which [is news](Self::is_news). No two users
-    /// have the same name.
+    /// The name and the groups that are recorded for a token which [needs recording](Self::needs_recording).
+    /// No two users have the same name.
     pub(crate) fn entry_for(&self, claims: &UserClaims) -> (String, BTreeSet<String>) {
         let is_namesake = |(subject, other): (&String, &Arc<ProviderUser>)| {
             *subject != claims.subject && other.user.name == claims.name

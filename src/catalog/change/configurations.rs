@@ -115,7 +115,7 @@ fn admit(catalog: &Catalog, next: &mut Configuration, join: JoinId) -> Result<()
     }
 
     next.in_sync.push(replica);
-    next.forget(replica.node);
+    next.remove_former_holder(replica.node);
     // The primary has outlived the holders that were removed earlier. Their copies cannot be the newest, so a
     // recovery need not wait for them.
     for former in &mut next.former {
@@ -141,14 +141,14 @@ fn remove(catalog: &Catalog, next: &mut Configuration, join: JoinId) -> Result<(
         return Err(Error::conflict(format!("replica {join} is the primary")));
     }
     if let Some(learner) = take_replica(&mut next.learners, join) {
-        next.forget(learner.node);
+        next.remove_former_holder(learner.node);
         return Ok(());
     }
 
     let node = next.node_in_sync(join).ok_or_else(|| no_such_role(join))?;
     next.take_out(join, usize::from(catalog.min_in_sync));
     if catalog.member(node).is_some_and(Member::is_durable) {
-        next.remember(node);
+        next.add_former_holder(node);
     }
     Ok(())
 }

@@ -69,7 +69,7 @@ pub(super) fn yield_to(
 /// Turns all eligible replicas into former holders, because the partition may now commit without them.
 fn demote_eligible(next: &mut Configuration) {
     for eligible in std::mem::take(&mut next.eligible) {
-        next.remember(eligible.node);
+        next.add_former_holder(eligible.node);
     }
 }
 
@@ -92,7 +92,7 @@ pub(super) fn remove_stale(catalog: &mut Catalog, next: &mut Configuration, join
 
     mark_stale(catalog, node);
     next.remove_node(node);
-    next.remember(node);
+    next.add_former_holder(node);
     Ok(())
 }
 

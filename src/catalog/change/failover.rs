@@ -107,7 +107,7 @@ fn remove_unresponsive(
     configuration.take_out(replica.join, min_in_sync);
     if is_durable {
         // The node keeps its copy on disk, as a former holder.
-        configuration.remember(node);
+        configuration.add_former_holder(node);
     }
     true
 }
@@ -122,7 +122,7 @@ fn remove_restarted(configuration: &mut Configuration, node: NodeId) -> bool {
 
     let had_copy = configuration.replica_at(node).is_some() || configuration.former_holder(node).is_some();
     configuration.remove_node(node);
-    configuration.forget(node);
+    configuration.remove_former_holder(node);
     had_copy
 }
 

@@ -24,7 +24,7 @@ pub(super) fn node(catalog: &mut Catalog, node: NodeId, force: bool) -> Change {
     for held in Arc::make_mut(&mut catalog.configurations) {
         if has_copy(held, node) {
             held.remove_node(node);
-            held.forget(node);
+            held.remove_former_holder(node);
             held.begin_epoch();
         }
     }

@@ -74,7 +74,7 @@ pub(crate) fn remove(catalog: &mut Catalog, name: &str) -> Result<()> {
     Ok(())
 }
 
-/// Records the user of a verified token, if its claims [tell anything new](Provider::is_news).
+/// Records the user of a verified token, if its claims [tell anything new](Provider::needs_recording).
 pub(super) fn record_user(catalog: &mut Catalog, claims: &UserClaims) -> Change {
     let present =
         catalog.providers.get(&claims.provider).filter(|provider| provider.spec.issuer == claims.issuer);
@@ -84,7 +84,7 @@ pub(super) fn record_user(catalog: &mut Catalog, claims: &UserClaims) -> Change 
             "the provider of the token was removed during the request",
         ));
     };
-    if !present.is_news(claims) {
+    if !present.needs_recording(claims) {
         return Ok((Response::User { changed: false }, false));
     }
 

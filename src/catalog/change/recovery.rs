@@ -80,7 +80,7 @@ fn resume(held: &mut Configuration, node: NodeId) {
 /// files may lack any amount, which only an operator can accept.
 fn depart(held: &mut Configuration, node: NodeId, integrity: Integrity) {
     held.remove_node(node);
-    held.remember(node);
+    held.add_former_holder(node);
     // The in-sync set may be empty while an eligible replica waits to be promoted.
     held.is_recovering = held.replicas().next().is_none() && integrity != Integrity::Damaged;
 }

@@ -88,7 +88,7 @@ pub(super) fn skip_versions(catalog: &mut Catalog, survivor: NodeId, found: Opti
     for held in Arc::make_mut(&mut catalog.configurations) {
         if !held.is_lost() {
             held.lose();
-            held.remember(survivor);
+            held.add_former_holder(survivor);
             held.is_recovering = true;
         }
         // The delivery watermarks on the survivor's disk may name a generation that its catalog lacks. Events

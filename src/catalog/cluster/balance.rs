@@ -22,19 +22,20 @@ use crate::state::Catalog;
 
 impl Catalog {
     /// The next steps towards an even spread of replicas and primaries over the nodes that are not draining.
-    /// No replica is added to a node that is `crowded` (short of memory or disk), or to any node during a
+    /// No replica is added to a node `without_capacity` (short of memory or disk), or to any node during a
     /// planned restart.
-    pub fn moves(&self, crowded: &BTreeSet<NodeId>) -> Vec<(PartitionId, Move)> {
+    pub fn moves(&self, without_capacity: &BTreeSet<NodeId>) -> Vec<(PartitionId, Move)> {
         let holders: Vec<Option<Holders>> =
             self.configurations.iter().map(|configuration| self.holders(configuration)).collect();
         let staying = self.staying();
-        let crowded = if self.restart.is_some() { &staying } else { crowded };
-        let plan = rebalance(&staying, crowded, &self.zones(), self.replicas_wanted(), &holders);
+        let without_capacity = if self.restart.is_some() { &staying } else { without_capacity };
+        let plan = rebalance(&staying, without_capacity, &self.zones(), self.replicas_wanted(), &holders);
 
         let mut moves = Vec::new();
         for (partition, planned) in plan {
             if let Some(configuration) = self.configuration(partition)
-                && let Some(possible) = self.around_bad_links(configuration, planned, &staying, crowded)
+                && let Some(possible) =
+                    self.around_bad_links(configuration, planned, &staying, without_capacity)
             {
                 moves.push((partition, possible));
             }
@@ -48,7 +49,7 @@ impl Catalog {
         configuration: &Configuration,
         planned: Move,
         staying: &BTreeSet<NodeId>,
-        crowded: &BTreeSet<NodeId>,
+        without_capacity: &BTreeSet<NodeId>,
     ) -> Option<Move> {
         let (Move::Add(target) | Move::HandOver(target)) = planned else { return Some(planned) };
         let primary = configuration.primary_node()?;
@@ -71,7 +72,7 @@ impl Catalog {
             return Some(Move::HandOver(backup));
         }
         let holders = configuration.nodes();
-        reachable.find(|node| !holders.contains(node) && !crowded.contains(node)).map(Move::Add)
+        reachable.find(|node| !holders.contains(node) && !without_capacity.contains(node)).map(Move::Add)
     }
 
     /// Whether a draining node can be stopped without harm. It must be primary of no partition. And each

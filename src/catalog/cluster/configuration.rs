@@ -255,7 +255,7 @@ impl Configuration {
             self.handed_over = false;
         }
         self.tenure += 1;
-        self.forget(node);
+        self.remove_former_holder(node);
         self.successor = None;
 
         if let Some(successor) = self.in_sync.iter().find(|replica| replica.node == node) {

@@ -120,13 +120,13 @@ impl Configuration {
     }
 
     /// Records a node as a former holder: it leaves the in-sync set and keeps its copy.
-    pub(crate) fn remember(&mut self, node: NodeId) {
-        self.forget(node);
+    pub(crate) fn add_former_holder(&mut self, node: NodeId) {
+        self.remove_former_holder(node);
         self.former.push(FormerHolder { node, is_awaited: true, offer: None, divergence: None });
     }
 
     /// Stops tracking the node's copy, which is obsolete.
-    pub(crate) fn forget(&mut self, node: NodeId) {
+    pub(crate) fn remove_former_holder(&mut self, node: NodeId) {
         self.former.retain(|former| former.node != node);
     }
 }

@@ -37,7 +37,7 @@ pub(super) struct PlacementIndex {
     /// Partitions whose in-sync replicas are all down, while an eligible one is up.
     pub(super) orphaned: Vec<PartitionId>,
     /// Nodes that have no memory for more replicas.
-    crowded: BTreeSet<NodeId>,
+    without_capacity: BTreeSet<NodeId>,
     /// Computed on first use, because only the leader needs them.
     moves: OnceLock<Vec<(PartitionId, Move)>>,
 }
@@ -78,21 +78,25 @@ impl PlacementIndex {
             lacking,
             returning,
             orphaned,
-            crowded: BTreeSet::new(),
+            without_capacity: BTreeSet::new(),
             moves: OnceLock::new(),
         }
     }
 
-    /// Updates the index for a later catalog. A crowded node stays so until it reports otherwise.
+    /// Updates the index for a later catalog. A node stays without capacity until it reports otherwise.
     pub(super) fn follow(&mut self, catalog: Arc<Catalog>) {
-        let mut crowded = std::mem::take(&mut self.crowded);
-        crowded.retain(|node| catalog.member(*node).is_some());
-        *self = PlacementIndex { crowded, ..PlacementIndex::of(catalog) };
+        let mut without_capacity = std::mem::take(&mut self.without_capacity);
+        without_capacity.retain(|node| catalog.member(*node).is_some());
+        *self = PlacementIndex { without_capacity, ..PlacementIndex::of(catalog) };
     }
 
     /// Records whether a node has memory for more replicas. The planned moves depend on it.
     pub(super) fn note_capacity(&mut self, node: NodeId, has_capacity: bool) {
-        let changed = if has_capacity { self.crowded.remove(&node) } else { self.crowded.insert(node) };
+        let changed = if has_capacity {
+            self.without_capacity.remove(&node)
+        } else {
+            self.without_capacity.insert(node)
+        };
         if changed {
             self.moves = OnceLock::new();
         }
@@ -100,12 +104,12 @@ impl PlacementIndex {
 
     /// Whether a node has memory for more replicas, according to its last heartbeat.
     pub(super) fn has_capacity(&self, node: NodeId) -> bool {
-        !self.crowded.contains(&node)
+        !self.without_capacity.contains(&node)
     }
 
     /// The next steps towards balance.
     pub(super) fn moves(&self) -> &[(PartitionId, Move)] {
-        self.moves.get_or_init(|| self.catalog.moves(&self.crowded))
+        self.moves.get_or_init(|| self.catalog.moves(&self.without_capacity))
     }
 
     pub(super) fn catalog(&self) -> &Catalog {

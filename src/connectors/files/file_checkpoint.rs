@@ -26,8 +26,8 @@ pub(super) enum Extent {
 /// The checkpoint of a [`File`]: the file as it was last seen, and the position in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct FileCheckpoint {
-    /// The file's fingerprint, [`File::head`].
-    pub(super) head: u64,
+    /// See [`File::fingerprint`].
+    pub(super) fingerprint: u64,
     pub(super) inode: u32,
     /// The [`tag`] of its path.
     pub(super) path: u32,
@@ -43,9 +43,9 @@ pub(super) struct FileCheckpoint {
 
 impl FileCheckpoint {
     pub(super) fn new(file: &File, end: Offset, extent: Extent) -> Self {
-        let File { head, inode, version, is_active, .. } = *file;
+        let File { fingerprint, inode, version, is_active, .. } = *file;
         FileCheckpoint {
-            head,
+            fingerprint,
             inode,
             path: tag(&file.path),
             version,
@@ -60,7 +60,7 @@ impl FileCheckpoint {
     /// checkpoints of all files that `start = "latest"` skips.
     pub(super) fn encode(&self) -> String {
         let mut bytes = Vec::new();
-        bytes.put_u64(self.head);
+        bytes.put_u64(self.fingerprint);
         bytes.put_u32(self.inode);
         bytes.put_u32(self.path);
         bytes.put_u64(self.version);
@@ -78,7 +78,7 @@ impl FileCheckpoint {
         let mut bytes = &bytes[..];
         let extents = [Extent::Unread, Extent::Tail, Extent::Read, Extent::Copy];
         Some(FileCheckpoint {
-            head: bytes.try_get_u64().ok()?,
+            fingerprint: bytes.try_get_u64().ok()?,
             inode: bytes.try_get_u32().ok()?,
             path: bytes.try_get_u32().ok()?,
             version: bytes.try_get_u64().ok()?,

@@ -160,11 +160,11 @@ impl Input {
                 let access = self.access.clone();
                 let listed = file.clone();
                 let content = blocking(move || Content::open(&access, &listed, buffer_bytes)).await?;
-                let records = Records::new(text, name, file.head);
+                let records = Records::new(text, name, file.fingerprint);
                 Ok(Reader::Text(Box::new(TextFile::new(content, records, chunk_bytes, file.is_complete))))
             }
             (None, Body::Lake(object)) => {
-                let id = format!("{:016x}:{:016x}", file.head, file.version);
+                let id = format!("{:016x}:{:016x}", file.fingerprint, file.version);
                 let parquet = ParquetFile::open(&self.source, &self.access.store, object, &id).await?;
                 Ok(Reader::Parquet(Box::new(parquet)))
             }

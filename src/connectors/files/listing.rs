@@ -93,8 +93,8 @@ pub(super) struct File {
     pub(super) id: u64,
     /// The [`tag`] of its inode, which is the same on all nodes; 0 for a lake file.
     pub(super) inode: u32,
-    /// Fingerprint: the hash of a log's first record, or of a lake file's path.
-    pub(super) head: u64,
+    /// The hash of a log's first record, or of a lake file's path.
+    pub(super) fingerprint: u64,
     /// A hash that changes with each write.
     pub(super) version: u64,
     /// The time of a log's last write, in seconds and nanoseconds.
@@ -136,7 +136,7 @@ impl File {
             path: object.path.clone(),
             id,
             inode: 0,
-            head: id,
+            fingerprint: id,
             version: xxh3_64(object.version.as_bytes()),
             modified: (0, 0),
             size: object.size,

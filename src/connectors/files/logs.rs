@@ -210,9 +210,9 @@ impl Logs {
             if is_reported {
                 listing.tails.push((log.name.clone(), start));
             }
-        } else if let Some(head) = hash {
+        } else if let Some(fingerprint) = hash {
             let bytes = LogBytes { handle: log.handle.clone(), ..bytes };
-            listing.files.push(Arc::new(File { head, is_complete, is_active, ..log.file(bytes) }));
+            listing.files.push(Arc::new(File { fingerprint, is_complete, is_active, ..log.file(bytes) }));
         }
     }
 
@@ -326,8 +326,8 @@ impl Log {
         }
     }
 
-    /// The log as a [`File`]. The caller fills in `head`, `is_complete` and `is_active`, which depend on its
-    /// content.
+    /// The log as a [`File`]. The caller fills in `fingerprint`, `is_complete` and `is_active`, which depend
+    /// on its content.
     fn file(&self, bytes: LogBytes) -> File {
         let metadata = &self.metadata;
         File {
@@ -335,7 +335,7 @@ impl Log {
             path: self.path.clone(),
             id: file_id(metadata),
             inode: inode(metadata),
-            head: 0,
+            fingerprint: 0,
             version: xxh3_64_with_seed(version(metadata).as_bytes(), metadata.ino()),
             modified: (metadata.mtime(), metadata.mtime_nsec()),
             size: metadata.len() - bytes.hole,

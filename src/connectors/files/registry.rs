@@ -60,7 +60,7 @@ pub(super) struct OpenSplit {
     pub(super) furthest: Offset,
     /// The checkpoint of an earlier task that read the file to its end and then saw it go. It shows that no
     /// records are lost.
-    pub(super) farewell: Option<FileCheckpoint>,
+    pub(super) final_checkpoint: Option<FileCheckpoint>,
     /// Whether the split's watermarks lie beyond what any file has. Its records cannot be read again anyway,
     /// so it closes without waiting for their release.
     pub(super) is_cut: bool,
@@ -148,7 +148,7 @@ impl Registry {
 
     /// Adds a file, and returns its key.
     pub(super) fn add(&mut self, file: &Arc<File>, end: Offset, extent: Extent) -> u64 {
-        let mut key = file.head ^ u64::from(file.inode);
+        let mut key = file.fingerprint ^ u64::from(file.inode);
         while key == START_KEY || self.entries.contains_key(&key) {
             key = key.wrapping_add(1);
         }
@@ -199,14 +199,14 @@ impl Registry {
 
         // A stored checkpoint that ends where this split's watermarks do was written after its last record.
         let stored = self.stored.get(&key).copied();
-        let farewell = stored
+        let final_checkpoint = stored
             .filter(|file_checkpoint| file_checkpoint.end.major == furthest.major && furthest > split.start);
         let name = split.name.clone();
         entry.split = Some(OpenSplit {
             id,
             name,
             furthest,
-            farewell,
+            final_checkpoint,
             is_cut: false,
             is_committed: true,
             is_released: false,

@@ -219,8 +219,8 @@ impl<'a> FileTask<'a> {
 
     /// The files that waited in the round before, and have gone.
     fn vanished(&self) -> Vec<Finding> {
-        let heads: BTreeSet<_> = self.listing.files.iter().map(|file| file.head).collect();
-        let gone = self.waiting.iter().filter(|waiting| !heads.contains(&waiting.file.head));
+        let fingerprints: BTreeSet<_> = self.listing.files.iter().map(|file| file.fingerprint).collect();
+        let gone = self.waiting.iter().filter(|waiting| !fingerprints.contains(&waiting.file.fingerprint));
         gone.map(|waiting| Finding::Vanished(waiting.file.name.clone())).collect()
     }
 

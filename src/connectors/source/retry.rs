@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use embergrid_catalog::{Command, DeleteEffect, NewJob, RunState};
 use embergrid_core::{
-    ingest::{DeadLetter, Place, Retry, Ruling, holds},
+    ingest::{DeadLetter, Place, Retry, Ruling, has_values_of},
     partition::{BatchReply, RecordOp, SnapshotKind, SourceBatch, is_refusal, redact_error},
     store::Record,
 };
@@ -130,7 +130,7 @@ impl<'a> SourceRetry<'a> {
             _ => Vec::new(),
         };
         // Removals leave no trace, so an absent row proves nothing.
-        let is_present = stored.is_some_and(|row| holds(map, &op, row));
+        let is_present = stored.is_some_and(|row| has_values_of(map, &op, row));
         RowEffect { key, event, columns, is_present }
     }
 
@@ -236,7 +236,7 @@ impl<'a> SourceRetry<'a> {
                 Err(error) => return Ok(Outcome::Failed(error)),
             };
         }
-        if stored.as_ref().is_some_and(|row| holds(map, &record.op, row)) {
+        if stored.as_ref().is_some_and(|row| has_values_of(map, &record.op, row)) {
             return Ok(Outcome::Sent);
         }
 
@@ -266,7 +266,7 @@ impl<'a> SourceRetry<'a> {
         // it.
         let after = self.read(&record.key).await?;
         let is_own_row = match &after {
-            Some(row) => holds(map, &record.op, row),
+            Some(row) => has_values_of(map, &record.op, row),
             None => record.op == RecordOp::Remove,
         };
         if is_own_row {

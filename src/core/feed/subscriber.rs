@@ -82,9 +82,9 @@ enum Phase {
     Beginning { overrun: bool },
     /// The snapshot is being sent.
     Scanning(Scan),
-    /// The subscriber follows the log. `told` is the last position that it was sent. The entries from there
+    /// The subscriber follows the log. `sent` is the last position that it was sent. The entries from there
     /// up to `read` are known not to concern it.
-    Following { told: Position, read: Position },
+    Following { sent: Position, read: Position },
 }
 
 /// The result of serving a subscriber once.
@@ -117,16 +117,16 @@ impl Subscriber {
         let head = source.log.last();
         let phase = match start {
             Start::Snapshot => Phase::Beginning { overrun: false },
-            Start::Now => Phase::Following { told: head, read: head },
+            Start::Now => Phase::Following { sent: head, read: head },
             Start::Since(time) => match source.log.position_before(time) {
-                Some(position) => Phase::Following { told: position, read: position },
+                Some(position) => Phase::Following { sent: position, read: position },
                 None => Phase::Beginning { overrun: true },
             },
             // A replica with a disk finds out only when it reads whether it still has the entries.
             Start::After(position) if is_durable || source.log.after(position).is_ok() => {
                 let is_early = Mutant::ResumesTooEarly.is_on();
                 let read = if is_early { source.log.floor() } else { position };
-                Phase::Following { told: position, read }
+                Phase::Following { sent: position, read }
             }
             Start::After(_) => Phase::Beginning { overrun: true },
         };
@@ -173,7 +173,7 @@ impl Subscriber {
     /// The last position that the subscriber was sent; `None` until its snapshot is complete.
     pub(super) fn position(&self) -> Option<Position> {
         match self.phase {
-            Phase::Following { told, .. } => Some(told),
+            Phase::Following { sent, .. } => Some(sent),
             Phase::Beginning { .. } | Phase::Scanning(_) => None,
         }
     }
@@ -191,10 +191,10 @@ impl Subscriber {
     /// Updates the positions after a wait in the index. No entry up to `skipped` has concerned the
     /// subscriber, and `bookmark` is the last position that heartbeats have sent it meanwhile.
     pub(super) fn end_wait(&mut self, skipped: Position, bookmark: Option<Position>) {
-        if let Phase::Following { told, read } = &mut self.phase {
+        if let Phase::Following { sent, read } = &mut self.phase {
             *read = skipped;
             if let Some(bookmark) = bookmark {
-                *told = bookmark;
+                *sent = bookmark;
             }
         }
     }
@@ -202,12 +202,12 @@ impl Subscriber {
     /// A bookmark, which is a message without events, if the subscriber's position has advanced since the
     /// last message. Subscribers that wait in the index get theirs from heartbeats instead.
     pub(super) fn bookmark(&mut self) -> Option<Message> {
-        let Phase::Following { told, read } = &mut self.phase else { return None };
-        if told == read || self.credits == 0 {
+        let Phase::Following { sent, read } = &mut self.phase else { return None };
+        if sent == read || self.credits == 0 {
             return None;
         }
 
-        let after = mem::replace(told, *read);
+        let after = mem::replace(sent, *read);
         Some(Message::Changes { after, upto: *read, events: Vec::new() })
     }
 
@@ -279,7 +279,7 @@ impl Subscriber {
         entries: &mut Entries<'_>,
         messages: &mut Vec<Message>,
     ) -> Result<Next, Error> {
-        let Phase::Following { told, read } = &mut self.phase else { return Ok(Next::Stop) };
+        let Phase::Following { sent, read } = &mut self.phase else { return Ok(Next::Stop) };
         if *read == source.log.last() {
             self.return_loan(messages);
             return Ok(Next::Stop);
@@ -300,11 +300,11 @@ impl Subscriber {
         }
 
         // The range begins where the last message ended, so it also covers the entries that had no events.
-        let after = *told;
+        let after = *sent;
         let upto = *read;
         if !batch.events.is_empty() {
             debug_assert!(after.seq < upto.seq, "changes cover an empty range");
-            *told = upto;
+            *sent = upto;
             self.spend_down_to(batch.credits_left());
             messages.push(Message::Changes { after, upto, events: batch.events });
         } else if let Some(cost) = batch.unaffordable {
@@ -379,7 +379,7 @@ impl Subscriber {
 
     fn end_snapshot(&mut self, position: Position, messages: &mut Vec<Message>) {
         messages.push(Message::SnapshotEnd { at: position });
-        self.phase = Phase::Following { told: position, read: position };
+        self.phase = Phase::Following { sent: position, read: position };
 
         let withheld = mem::take(&mut self.withheld);
         self.window += withheld;

@@ -172,7 +172,7 @@ impl Hold {
 
 /// Whether a row has the values of a record already, as after a retry that was interrupted. The letter then
 /// needs no write.
-pub fn holds(map: &MapView, op: &RecordOp, row: &Record) -> bool {
+pub fn has_values_of(map: &MapView, op: &RecordOp, row: &Record) -> bool {
     if let RecordOp::Update(patch) = op {
         let Some((new, old)) = read_both(map, &patch.values, row) else { return false };
         return changed(new, old).all(|column| !patch.assigns(new.schema(), column));

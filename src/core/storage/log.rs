@@ -13,7 +13,7 @@ use super::{
     chain::{Chain, Logged, Slot},
     manifest::FIRST_OFFSET,
     purge::{Horizon, NO_ENTRY},
-    record::{self, Link, Lsn},
+    record::{self, ChainLink, Lsn},
 };
 use crate::partition::PackedEntry;
 
@@ -76,7 +76,7 @@ impl Log {
         let lsn = self.end();
         let buffered_before = self.buffer.len();
         let previous = self.slot(partition).chain.as_ref().map_or(Lsn::default(), |chain| chain.last);
-        record::encode(lsn.0, Link { partition, previous }, logged, &mut self.buffer)?;
+        record::encode(lsn.0, ChainLink { partition, previous }, logged, &mut self.buffer)?;
 
         // An address has 32 bits for the offset, and an overflow carries into the number of the segment.
         if self.end().segment() != lsn.segment() {

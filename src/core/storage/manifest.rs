@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Disk, File,
-    record::{self, Link, Lsn},
+    record::{self, ChainLink, Lsn},
 };
 
 /// The version of the file format. Files of any other version are refused.
@@ -75,7 +75,7 @@ impl Manifest {
     pub(super) fn save(&self, disk: &dyn Disk) -> io::Result<()> {
         let mut bytes = Vec::new();
         let offset = create(disk, File::NextManifest, self.node)?;
-        record::encode(offset, Link::default(), self, &mut bytes)?;
+        record::encode(offset, ChainLink::default(), self, &mut bytes)?;
         disk.write(File::NextManifest, offset, &bytes)?;
 
         disk.sync(File::NextManifest)?;
@@ -117,7 +117,7 @@ impl Manifest {
 pub(super) struct Preamble {
     pub(super) format: u32,
     /// The link of this record, which names the owning node in place of a predecessor.
-    link: Link,
+    link: ChainLink,
 }
 
 impl Preamble {
@@ -133,7 +133,7 @@ pub(super) const FIRST_OFFSET: u64 = 26;
 /// Creates a file, and writes its preamble. Returns the offset after that.
 pub(super) fn create(disk: &dyn Disk, file: File, node: NodeId) -> io::Result<u64> {
     let mut bytes = Vec::new();
-    record::encode(record::address(file, 0), Link::owner(node), &FORMAT.to_le_bytes(), &mut bytes)?;
+    record::encode(record::address(file, 0), ChainLink::owner(node), &FORMAT.to_le_bytes(), &mut bytes)?;
     debug_assert_eq!(bytes.len() as u64, FIRST_OFFSET);
 
     disk.create(file)?;

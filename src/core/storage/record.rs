@@ -52,15 +52,15 @@ impl Lsn {
 
 /// The partition of a record, and its predecessor in the chain.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Link {
+pub(super) struct ChainLink {
     pub(super) partition: PartitionId,
     pub(super) previous: Lsn,
 }
 
-impl Link {
+impl ChainLink {
     /// The link for the first record of a file, which names the node instead of a predecessor.
     pub(super) fn owner(node: NodeId) -> Self {
-        Link { previous: Lsn(node.0), ..Link::default() }
+        ChainLink { previous: Lsn(node.0), ..ChainLink::default() }
     }
 
     pub(super) fn is_owned_by(self, node: NodeId) -> bool {
@@ -71,14 +71,19 @@ impl Link {
 /// A valid header.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Header {
-    pub(super) link: Link,
+    pub(super) link: ChainLink,
     /// The length of the whole record in bytes, with its header and checksums.
     pub(super) length: usize,
     address: u64,
 }
 
 /// Appends a record to `out`. It is valid only if it is then written at `address`.
-pub(super) fn encode(address: u64, link: Link, body: &impl Serialize, out: &mut Vec<u8>) -> io::Result<()> {
+pub(super) fn encode(
+    address: u64,
+    link: ChainLink,
+    body: &impl Serialize,
+    out: &mut Vec<u8>,
+) -> io::Result<()> {
     // The header needs the length of the body, so it is filled in afterwards.
     let start = out.len();
     out.extend_from_slice(&[0; HEADER_BYTES]);
@@ -106,7 +111,7 @@ impl Header {
         let (partition, rest) = rest.split_first_chunk()?;
         let previous = Lsn(u64::from_le_bytes(*rest.first_chunk()?));
 
-        let link = Link { partition: PartitionId(u16::from_le_bytes(*partition)), previous };
+        let link = ChainLink { partition: PartitionId(u16::from_le_bytes(*partition)), previous };
         let length = HEADER_BYTES + u32::from_le_bytes(*body_length) as usize + SUM_BYTES;
         (*sum == checksum(fields, address)).then_some(Header { link, length, address })
     }

@@ -19,7 +19,7 @@ use super::{
     chain::Chain,
     log::Log,
     manifest::{self, FIRST_OFFSET, Saved},
-    record::{self, Link, Lsn},
+    record::{self, ChainLink, Lsn},
 };
 use crate::partition::{Dormant, Entry, Limits, Part, Receipt, Snapshot};
 
@@ -228,7 +228,7 @@ fn write(
     head: &Head,
     parts: &[Part],
 ) -> io::Result<u64> {
-    let link = Link { partition, ..Link::default() };
+    let link = ChainLink { partition, ..ChainLink::default() };
     let mut offset = manifest::create(disk, File::NextSnapshot, node)?;
 
     // The head is written together with the first part, which every snapshot has.

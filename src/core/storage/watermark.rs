@@ -13,13 +13,13 @@ use embergrid_types::NodeId;
 
 use super::{
     Disk, File,
-    record::{self, Link, Lsn},
+    record::{self, ChainLink, Lsn},
 };
 
 /// Records that the log is synced up to `synced`.
 pub(super) fn write(disk: &dyn Disk, node: NodeId, synced: Lsn) -> io::Result<()> {
     let mut bytes = Vec::new();
-    record::encode(0, Link::owner(node), &synced.0.to_le_bytes(), &mut bytes)?;
+    record::encode(0, ChainLink::owner(node), &synced.0.to_le_bytes(), &mut bytes)?;
     disk.write(File::Watermark, 0, &bytes)?;
     disk.sync(File::Watermark)
 }

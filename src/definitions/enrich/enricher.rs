@@ -116,7 +116,7 @@ impl Enricher {
 
     /// The columns that a context column or a computed column is directly derived from, apart from the event
     /// time and labels. Empty for any other column.
-    pub fn sources(&self, column: usize) -> impl Iterator<Item = usize> + '_ {
+    pub fn inputs_of(&self, column: usize) -> impl Iterator<Item = usize> + '_ {
         // A context column depends on the key and the entity of its section, and on what its window
         // aggregates.
         let sections = self.active().filter(move |section| section.columns().any(|filled| filled == column));
@@ -124,7 +124,7 @@ impl Enricher {
             let aggregated = section
                 .windows()
                 .into_iter()
-                .flat_map(move |windows| windows.plan.sources(column))
+                .flat_map(move |windows| windows.plan.inputs_of(column))
                 .filter(|input| !self.labels.contains(*input));
             section.key.columns().chain(section.entity_columns()).chain(aggregated)
         });

@@ -209,7 +209,7 @@ impl Enricher {
     ) -> BTreeSet<usize> {
         let sent_series = 0..plan.series_upto(self.progress_of(row).sent);
         let inputs = plan.columns_of(sent_series).flat_map(|feature| {
-            plan.sources(feature).chain(section.entity_columns()).chain(plan.provenance_inputs())
+            plan.inputs_of(feature).chain(section.entity_columns()).chain(plan.provenance_inputs())
         });
         self.computed.roots(inputs)
     }

@@ -145,7 +145,7 @@ impl Target {
                 return Ok(Value::Null);
             }
             // Parsing a text and validating bytes count against the row's budget of work.
-            Value::Str(text) if self != Target::Str => row_input.convert(text)?,
+            Value::Str(text) if self != Target::Str => row_input.spend_conversion(text)?,
             Value::Bytes(bytes) => row_input.spend(bytes.len())?,
             _ => {}
         }

@@ -353,7 +353,7 @@ fn concat<'v>(parts: &'v [Node], skips_nulls: bool, row_input: &RowInput<'v>) ->
 /// Appends one part of a concatenation, unless the result would be longer than a row may be.
 pub(super) fn append(joined: &mut String, text: &str, row_input: &RowInput<'_>) -> Result<(), Fault> {
     check_length(joined.len() + text.len())?;
-    row_input.scan(text.len())?;
+    row_input.spend_scan(text.len())?;
     joined.push_str(text);
     Ok(())
 }
@@ -424,6 +424,6 @@ pub(super) fn order(
 /// The order of two texts or byte strings.
 #[inline]
 pub(super) fn order_of_bytes(left: &[u8], right: &[u8], row_input: &RowInput<'_>) -> Result<Ordering, Fault> {
-    row_input.scan(left.len().min(right.len()))?;
+    row_input.spend_scan(left.len().min(right.len()))?;
     Ok(left.cmp(right))
 }

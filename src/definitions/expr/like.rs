@@ -137,7 +137,7 @@ impl Part {
         while let Some(haystack) = unsearched {
             let found = memmem::find(haystack.as_bytes(), literal.as_bytes());
             row_input.spend(SEARCH_STEPS)?;
-            row_input.scan(found.unwrap_or(haystack.len()))?;
+            row_input.spend_scan(found.unwrap_or(haystack.len()))?;
             let Some(offset) = found else { return Ok(None) };
 
             let candidate = &haystack[offset..];

@@ -142,12 +142,12 @@ impl<'a> RowInput<'a> {
     }
 
     /// Spends the steps to compare, search or copy this many bytes, which goes at the speed of memory.
-    pub(super) fn scan(&self, bytes: usize) -> Result<(), Fault> {
+    pub(super) fn spend_scan(&self, bytes: usize) -> Result<(), Fault> {
         self.spend(bytes / 8)
     }
 
     /// Spends the steps to go through a text character by character, as for changing its case or parsing it.
-    pub(super) fn convert(&self, text: &str) -> Result<(), Fault> {
+    pub(super) fn spend_conversion(&self, text: &str) -> Result<(), Fault> {
         self.spend(if text.is_ascii() { text.len() } else { 4 * text.len() })
     }
 }

@@ -124,7 +124,7 @@ impl Text {
             (Text::Ltrim | Text::Rtrim | Text::Trim, [Str(text)]) => slice(text, self.trim(text, " ")),
             (Text::Ltrim | Text::Rtrim | Text::Trim, [Str(text), Str(set)]) => {
                 // Each character of the text may be searched for in the whole set.
-                row_input.scan(text.len().saturating_mul(set.len()))?;
+                row_input.spend_scan(text.len().saturating_mul(set.len()))?;
                 slice(text, self.trim(text, set))
             }
             (Text::Md5, [value]) if let Some(bytes) = value.as_bytes() => {
@@ -262,7 +262,7 @@ fn replace(text: &str, from: &str, to: &str, row_input: &RowInput<'_>) -> Result
     let length = (text.len() - count * from.len()).saturating_add(count.saturating_mul(to.len()));
     check_length(length)?;
 
-    row_input.scan(length)?;
+    row_input.spend_scan(length)?;
     Ok(text.replacen(from, to, count))
 }
 
@@ -277,7 +277,7 @@ fn change_case(
     map_char: fn(char) -> char,
     row_input: &RowInput<'_>,
 ) -> Result<String, Fault> {
-    row_input.convert(text)?;
+    row_input.spend_conversion(text)?;
     let changed = if text.is_ascii() { map_ascii(text) } else { text.chars().map(map_char).collect() };
 
     // A character may take more bytes in its other case.

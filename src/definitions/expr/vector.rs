@@ -54,7 +54,7 @@ impl VectorFunction {
     ) -> Result<Value<'static>, Fault> {
         Ok(match (self, arguments) {
             (VectorFunction::Distance(distance), [Value::Vector(a), Value::Vector(b)]) => {
-                row_input.scan(a.len() + b.len())?;
+                row_input.spend_scan(a.len() + b.len())?;
                 distance.between(a.as_chunks().0, b.as_chunks().0).map_or(Value::Null, Value::Float)
             }
             (VectorFunction::Element, [Value::Vector(vector), Value::Int(index)]) => {

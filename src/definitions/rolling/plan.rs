@@ -54,7 +54,7 @@ pub struct Plan {
     pub(crate) columns: Vec<usize>,
     /// The treatment of events whose time is in the future.
     pub(super) future: FutureEvents,
-    /// The kinds of entity that the [provenance](origin) of a copied value names.
+    /// The kinds of entity that the [provenance] of a copied value names.
     pub(super) entities: Vec<EntityKind>,
 }
 
@@ -78,7 +78,7 @@ pub(super) struct SeriesPlan {
 #[derive(Debug)]
 pub(super) struct FeaturePlan {
     pub(super) column: usize,
-    /// The hidden column for the [provenance](origin) of its value, if it has one.
+    /// The hidden column for the [provenance] of its value, if it has one.
     pub(super) provenance: Option<usize>,
     pub(super) kind: Kind,
     /// None counts the events, whatever their values.
@@ -360,7 +360,7 @@ impl Plan {
 
     /// The columns that the feature in `column` is computed from, besides entity and time. It is empty if
     /// `column` is not that of a feature.
-    pub fn sources(&self, column: usize) -> impl Iterator<Item = usize> + '_ {
+    pub fn inputs_of(&self, column: usize) -> impl Iterator<Item = usize> + '_ {
         let fills_column = move |series: &&SeriesPlan| {
             series.features.iter().flat_map(FeaturePlan::columns).any(|filled| filled == column)
         };
@@ -374,8 +374,8 @@ impl Plan {
 
     /// Whether a row lacks a column that the feature in `column` is computed from. If so, the earlier rows
     /// lack it too, and a backfill would take their missing values for nulls.
-    pub fn lacks_sources(&self, row: RowRef<'_>, column: usize) -> bool {
-        self.sources(column).any(|input| row.lacks(input))
+    pub fn lacks_inputs(&self, row: RowRef<'_>, column: usize) -> bool {
+        self.inputs_of(column).any(|input| row.lacks(input))
     }
 
     /// The number of series that were added up to this schema.

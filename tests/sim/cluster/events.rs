@@ -106,7 +106,7 @@ pub(crate) enum Arrival {
     /// What another node passes on.
     Passed(Batch),
     /// What another node had taken for its own, until it handed over its role. It waits here for the
-    /// placement, until then. Its origin is the slot under which its answer is owed.
+    /// placement, until then. Its reply address is the slot under which its answer is owed.
     Forwarded {
         from: NodeId,
         forwarded: Forward,

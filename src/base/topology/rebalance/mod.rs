@@ -50,11 +50,12 @@ pub enum Move {
 /// those with a move in progress, whose result is already counted. No move reduces the in-sync replicas of a
 /// partition, unless it has more than wanted. Under-replicated partitions are left for others to fill.
 ///
-/// Nodes that are `crowded` keep their replicas, and get none that would have to be copied. The replicas of a
-/// partition end in different zones where possible, even if nodes of a small zone then hold more than others.
+/// The nodes `without_capacity` keep their replicas, and get none that would have to be copied. The replicas
+/// of a partition end in different zones where possible, even if nodes of a small zone then hold more than
+/// others.
 pub fn rebalance(
     nodes: &BTreeSet<NodeId>,
-    crowded: &BTreeSet<NodeId>,
+    without_capacity: &BTreeSet<NodeId>,
     zones: &Zones,
     wanted: usize,
     held: &[Option<Holders>],
@@ -63,7 +64,7 @@ pub fn rebalance(
         return Vec::new();
     }
 
-    let targets = Targets::of(nodes, crowded, zones, wanted, held).assigned;
+    let targets = Targets::of(nodes, without_capacity, zones, wanted, held).assigned;
     let primaries = primaries(nodes, held, &targets);
 
     let partitions = (0..).map(PartitionId).zip(held).zip(targets.iter().zip(primaries));

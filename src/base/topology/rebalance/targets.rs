@@ -20,7 +20,7 @@ use super::{
 pub(super) struct Targets<'a> {
     nodes: &'a BTreeSet<NodeId>,
     /// The nodes that get no more replicas.
-    crowded: &'a BTreeSet<NodeId>,
+    without_capacity: &'a BTreeSet<NodeId>,
     zones: &'a Zones,
     held: &'a [Option<Holders>],
     /// By partition.
@@ -35,14 +35,15 @@ pub(super) struct Targets<'a> {
 impl<'a> Targets<'a> {
     pub(super) fn of(
         nodes: &'a BTreeSet<NodeId>,
-        crowded: &'a BTreeSet<NodeId>,
+        without_capacity: &'a BTreeSet<NodeId>,
         zones: &'a Zones,
         wanted: usize,
         held: &'a [Option<Holders>],
     ) -> Self {
         let loads = nodes.iter().map(|node| (*node, 0)).collect();
         let assigned = vec![Vec::new(); held.len()];
-        let mut targets = Targets { nodes, crowded, zones, held, assigned, loads, pairs: BTreeMap::new() };
+        let mut targets =
+            Targets { nodes, without_capacity, zones, held, assigned, loads, pairs: BTreeMap::new() };
 
         targets.keep();
         targets.trim(wanted);
@@ -143,7 +144,7 @@ impl<'a> Targets<'a> {
         let rank = |node: &NodeId| {
             (self.neighbours(partition, *node), self.load(*node), self.pair(partition, *node), *node)
         };
-        let open = self.nodes.difference(self.crowded);
+        let open = self.nodes.difference(self.without_capacity);
         let others = open.filter(|node| !self.assigned[partition].contains(node));
         others.copied().min_by_key(rank)
     }
@@ -181,7 +182,7 @@ impl<'a> Targets<'a> {
 
     /// A replica of a node that can move to one with at least two fewer, and the least loaded such node.
     fn relief(&self, from: NodeId) -> Option<(usize, NodeId)> {
-        let open = self.nodes.difference(self.crowded).copied();
+        let open = self.nodes.difference(self.without_capacity).copied();
         let mut takers: Vec<NodeId> = open.filter(|to| self.load(from) > self.load(*to) + 1).collect();
         cold_sort_by_key(&mut takers, |to| self.load(*to));
         takers.into_iter().find_map(|to| Some((self.cheapest(from, to)?, to)))

@@ -9,7 +9,7 @@ use crate::topology::Loads;
 #[derive(Clone, Debug)]
 struct Grid {
     nodes: BTreeSet<NodeId>,
-    crowded: BTreeSet<NodeId>,
+    without_capacity: BTreeSet<NodeId>,
     zones: Zones,
     wanted: usize,
     held: Vec<Option<Holders>>,
@@ -32,11 +32,17 @@ impl Grid {
             }
             Some(Holders { primary, in_sync, learners: Vec::new(), successor: None })
         });
-        Grid { held: held.collect(), nodes, crowded: BTreeSet::new(), zones: Zones::default(), wanted }
+        Grid {
+            held: held.collect(),
+            nodes,
+            without_capacity: BTreeSet::new(),
+            zones: Zones::default(),
+            wanted,
+        }
     }
 
     fn moves(&self) -> Vec<(PartitionId, Move)> {
-        rebalance(&self.nodes, &self.crowded, &self.zones, self.wanted, &self.held)
+        rebalance(&self.nodes, &self.without_capacity, &self.zones, self.wanted, &self.held)
     }
 
     fn of(&mut self, partition: PartitionId) -> &mut Holders {
@@ -229,10 +235,10 @@ fn who_leaves_hands_over_first_and_then_gives_up_what_others_have() {
 }
 
 #[test]
-fn a_crowded_node_gets_nothing_and_others_take_what_it_would_have_got() {
+fn a_node_without_capacity_gets_nothing_and_others_take_what_it_would_have_got() {
     let mut grid = Grid::new(4, 24, 2);
     grid.nodes.remove(&NodeId(4));
-    grid.crowded.insert(NodeId(3));
+    grid.without_capacity.insert(NodeId(3));
     let before = grid.counts(|held, node| held.in_sync.contains(&node));
     let done = grid.settle();
     assert!(done.iter().all(|(_, to)| *to != Move::Add(NodeId(3))), "{}", shown(&done));
@@ -242,7 +248,7 @@ fn a_crowded_node_gets_nothing_and_others_take_what_it_would_have_got() {
     // One that joins relieves it as well.
     grid.nodes.insert(NodeId(5));
     grid.settle();
-    grid.crowded.clear();
+    grid.without_capacity.clear();
     grid.settle();
     grid.check();
 }

@@ -43,7 +43,7 @@ fn token(subject: &str, groups: &str, issued_at: i64) -> UserClaims {
 fn log_in(catalog: &mut Catalog, claims: &UserClaims) -> User {
     applied(catalog, &Command::RecordUser(claims.clone()));
     let provider = &catalog.providers()["sso"];
-    assert!(!provider.is_news(claims));
+    assert!(!provider.needs_recording(claims));
     provider.user_of(claims).unwrap()
 }
 

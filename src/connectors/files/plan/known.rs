@@ -71,7 +71,7 @@ impl<'a> Planner<'a> {
         for entry in entries {
             let is_first_miss = entry.missing_us.is_none() && !entry.file_checkpoint.is_absent;
             if is_first_miss {
-                self.undecided.insert(entry.file_checkpoint.head);
+                self.undecided.insert(entry.file_checkpoint.fingerprint);
                 self.plan.is_in_doubt = true;
             } else if self.find_short_copy(entry) {
                 continue;
@@ -92,12 +92,12 @@ impl<'a> Planner<'a> {
             .map(|entry| entry.file_checkpoint.path)
             .collect();
         for entry in entries {
-            let FileCheckpoint { head, path, extent, .. } = entry.file_checkpoint;
+            let FileCheckpoint { fingerprint, path, extent, .. } = entry.file_checkpoint;
             entry.is_superseded = entry.has_gone()
                 && extent != Extent::Unread
                 && (entry.is_superseded || taken_paths.contains(&path));
             if entry.is_superseded {
-                self.superseded.insert((head, path));
+                self.superseded.insert((fingerprint, path));
             }
         }
     }
@@ -105,7 +105,8 @@ impl<'a> Planner<'a> {
     /// Tries the file with the entry's inode, or a lake file's path. Returns whether the search is over.
     fn find_same(&mut self, entry: &mut Entry) -> bool {
         let earlier = entry.file.take();
-        let Some(file) = self.free_file(entry.file_checkpoint.head, entry.file_checkpoint.inode) else {
+        let Some(file) = self.free_file(entry.file_checkpoint.fingerprint, entry.file_checkpoint.inode)
+        else {
             return false;
         };
         if self.find_replacement(entry, file) {
@@ -130,7 +131,7 @@ impl<'a> Planner<'a> {
             // The file cannot be read now. It is claimed, so that it is not taken for a new one.
             None => {
                 self.claim(file);
-                self.undecided.insert(file.head);
+                self.undecided.insert(file.fingerprint);
             }
         }
         true
@@ -204,9 +205,12 @@ impl<'a> Planner<'a> {
 
     /// The free files with the entry's fingerprint, likeliest first.
     fn candidates(&self, entry: &Entry) -> Vec<&'a Arc<File>> {
-        let head = entry.file_checkpoint.head;
-        let mut files: Vec<_> =
-            self.free.range((head, 0, 0)..=(head, u32::MAX, u64::MAX)).map(|(_, file)| *file).collect();
+        let fingerprint = entry.file_checkpoint.fingerprint;
+        let mut files: Vec<_> = self
+            .free
+            .range((fingerprint, 0, 0)..=(fingerprint, u32::MAX, u64::MAX))
+            .map(|(_, file)| *file)
+            .collect();
         files.sort_by_key(|file| {
             Reverse((file.place, tag(&file.path) == entry.file_checkpoint.path, file.modified))
         });
@@ -248,7 +252,7 @@ impl<'a> Planner<'a> {
         if self.now_us >= missing_since_us + DOUBT_US {
             return false;
         }
-        self.undecided.insert(entry.file_checkpoint.head);
+        self.undecided.insert(entry.file_checkpoint.fingerprint);
         true
     }
 
@@ -324,7 +328,7 @@ impl<'a> Planner<'a> {
             entry.file_checkpoint.path = 0;
         }
         if let Some(split) = &mut entry.split {
-            split.farewell = None;
+            split.final_checkpoint = None;
         }
         self.claim(file);
     }
@@ -333,15 +337,15 @@ impl<'a> Planner<'a> {
     fn miss(&mut self, entry: &mut Entry) {
         // An earlier task has read this file to its end before it went, so nothing is lost.
         if let Some(split) = &mut entry.split
-            && let Some(file_checkpoint) = split.farewell.take()
+            && let Some(file_checkpoint) = split.final_checkpoint.take()
         {
             entry.file_checkpoint = file_checkpoint;
             split.is_cut = true;
         }
 
         // A lake file that changes after it was read is not read again.
-        let FileCheckpoint { head, inode, path, extent, is_absent, .. } = entry.file_checkpoint;
-        let new_version = self.free_file(head, inode).filter(|file| file.is_lake());
+        let FileCheckpoint { fingerprint, inode, path, extent, is_absent, .. } = entry.file_checkpoint;
+        let new_version = self.free_file(fingerprint, inode).filter(|file| file.is_lake());
         if let Some(file) = new_version
             && extent == Extent::Read
             && !is_absent

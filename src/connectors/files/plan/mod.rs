@@ -153,13 +153,16 @@ pub(super) fn plan(
 
 /// The key of a file in [`Planner::free`].
 fn slot(file: &File) -> (u64, u32, u64) {
-    (file.head, file.inode, file.id)
+    (file.fingerprint, file.inode, file.id)
 }
 
 impl<'a> Planner<'a> {
     /// The free file with this fingerprint and inode.
-    fn free_file(&self, head: u64, inode: u32) -> Option<&'a Arc<File>> {
-        self.free.range((head, inode, 0)..=(head, inode, u64::MAX)).map(|(_, file)| *file).next()
+    fn free_file(&self, fingerprint: u64, inode: u32) -> Option<&'a Arc<File>> {
+        self.free
+            .range((fingerprint, inode, 0)..=(fingerprint, inode, u64::MAX))
+            .map(|(_, file)| *file)
+            .next()
     }
 
     fn claim(&mut self, file: &File) {

@@ -49,7 +49,13 @@ impl World {
             let mut file = File::of_object(object);
             if inode > 0 {
                 let body = Body::Log(LogBytes { is_plain: !path.ends_with(".gz"), ..LogBytes::default() });
-                file = File { id: inode.into(), inode, head: xxh3_64(&text.as_bytes()[..1]), body, ..file };
+                file = File {
+                    id: inode.into(),
+                    inode,
+                    fingerprint: xxh3_64(&text.as_bytes()[..1]),
+                    body,
+                    ..file
+                };
                 file.is_active = !path.contains('.');
                 listing.paths.insert(tag(path), (path.into(), inode));
             }

@@ -3,7 +3,7 @@
 //! It looks at the *free* files, those that continue no known file. While a log is being copied or
 //! compressed, both forms are listed, and reading both would repeat its records. So a file whose whole
 //! content is the beginning of another file, its *original*, is registered as a copy and not read. Only files
-//! with the same fingerprint (`head`, the hash of the first record) are compared.
+//! with the same fingerprint (the hash of the first record) are compared.
 
 use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 
@@ -28,7 +28,7 @@ impl<'a> Planner<'a> {
         // The files that may have copies, by fingerprint, oldest first.
         let mut originals = BTreeMap::<u64, Vec<Arc<File>>>::new();
         for entry in registry.entries.values().filter(|entry| entry.file_checkpoint.extent != Extent::Copy) {
-            let files = originals.entry(entry.file_checkpoint.head).or_default();
+            let files = originals.entry(entry.file_checkpoint.fingerprint).or_default();
             if let Some(file) = &entry.file {
                 files.push(file.clone());
             }
@@ -39,15 +39,15 @@ impl<'a> Planner<'a> {
 
         // The descriptor of a deleted file is soon closed, and a free file may then continue it.
         let deleted = originals.values().flatten().filter(|file| file.place == Place::Deleted);
-        self.undecided.extend(deleted.map(|file| file.head));
+        self.undecided.extend(deleted.map(|file| file.fingerprint));
         self.keep_copies(registry);
 
         let mut kinships = BTreeMap::new();
         for file in self.wanted(originals.values().flatten(), registry.started_ms) {
             // Only logs have copies: Parquet files and objects are identified by their paths.
-            let alike = if file.is_lake() { None } else { originals.get(&file.head) };
+            let alike = if file.is_lake() { None } else { originals.get(&file.fingerprint) };
             // Content that returns to its path after other content was there is a new version, and no copy.
-            let has_returned = self.superseded.contains(&(file.head, tag(&file.path)));
+            let has_returned = self.superseded.contains(&(file.fingerprint, tag(&file.path)));
             let candidates: &[Arc<File>] = match alike {
                 Some(files) if !has_returned => files,
                 _ => &[],
@@ -57,9 +57,9 @@ impl<'a> Planner<'a> {
                 Some(true) => {
                     registry.add(file, Offset::ZERO, Extent::Copy);
                 }
-                Some(false) if !self.undecided.contains(&file.head) => {
+                Some(false) if !self.undecided.contains(&file.fingerprint) => {
                     kinships.insert(file.id, if alike.is_some() { Kinship::Alike } else { Kinship::New });
-                    originals.entry(file.head).or_default().push(file.clone());
+                    originals.entry(file.fingerprint).or_default().push(file.clone());
                 }
                 // The file is left to a later listing.
                 _ => {}
@@ -79,7 +79,7 @@ impl<'a> Planner<'a> {
 
             entry.file = None;
             let Some(file) = self
-                .free_file(file_checkpoint.head, file_checkpoint.inode)
+                .free_file(file_checkpoint.fingerprint, file_checkpoint.inode)
                 .filter(|file| file.version == file_checkpoint.version)
             else {
                 // If nothing matches at all, as on an empty mount point, the copy may only be out of sight.
@@ -87,7 +87,7 @@ impl<'a> Planner<'a> {
             };
 
             self.claim(file);
-            if file.place == Place::Listed && !self.undecided.contains(&file.head) {
+            if file.place == Place::Listed && !self.undecided.contains(&file.fingerprint) {
                 self.plan.findings.push(Finding::Copy(file.name.clone()));
             }
             true

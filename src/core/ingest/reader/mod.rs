@@ -137,7 +137,7 @@ struct Lane<P> {
     /// The number of failed batches in a row.
     failures: u32,
     /// The number of records at the front of the queue that are in the present round, and are not sent yet.
-    released: usize,
+    round_records: usize,
 }
 
 impl<P> Lane<P> {
@@ -161,7 +161,7 @@ impl<P> Lane<P> {
             let ranks = std::mem::take(&mut queued.record.ranks);
             records.push(SourceRecord { ranks, ..queued.record.clone() });
         }
-        self.released = 0;
+        self.round_records = 0;
         records
     }
 }

@@ -116,7 +116,7 @@ impl Rounds {
     /// The number of records that a lane may send now.
     pub(super) fn allowance<P>(&self, lane: &Lane<P>) -> usize {
         // A lane whose partition keeps failing takes no part in rounds, so that the others go on.
-        let limit = if self.are_needed && !lane.is_stalled() { lane.released } else { BATCH_RECORDS };
+        let limit = if self.are_needed && !lane.is_stalled() { lane.round_records } else { BATCH_RECORDS };
         limit.min(lane.queue.len())
     }
 
@@ -146,7 +146,7 @@ impl Rounds {
             // admission time.
             record.batch_time_us = NonZeroI64::new(self.time_us);
             self.time_us += 1;
-            lanes[lane].released = index + 1;
+            lanes[lane].round_records = index + 1;
         }
         true
     }

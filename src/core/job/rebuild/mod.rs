@@ -95,7 +95,7 @@ pub(super) async fn replace_states(
         }
 
         // A target stays in the list only if it has succeeded and another range follows.
-        let has_next_range = streams.begin_next_pass();
+        let has_next_range = streams.begin_next_range();
         for (target, journal) in std::mem::take(&mut targets).into_iter().zip(journals) {
             let partition = target.partition;
             let own_streams = by_partition.remove(&partition).unwrap_or_default();

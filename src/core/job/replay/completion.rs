@@ -76,7 +76,7 @@ impl<'a> Gaps<'a> {
                 // If the row lacks a column that the feature aggregates, so do the rows before it. The replay
                 // would take their missing values for nulls.
                 let is_wanted = self.mode == ReplayMode::Recompute || self.awaits_backfill(column);
-                is_wanted && !plan.lacks_sources(self.row, column)
+                is_wanted && !plan.lacks_inputs(self.row, column)
             })
         })
     }
@@ -142,7 +142,7 @@ impl<'a> Gaps<'a> {
             windows.plan.columns_of(series).filter(move |&column| {
                 // As for rolling features, the row must have the columns that the feature aggregates. Windows
                 // over a label are exempt, because their values arrive only with that label.
-                let has_inputs = windows.on.is_some() || !windows.plan.lacks_sources(self.row, column);
+                let has_inputs = windows.on.is_some() || !windows.plan.lacks_inputs(self.row, column);
                 has_inputs && (is_recompute || self.row.is_null(column))
             })
         });

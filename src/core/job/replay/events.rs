@@ -172,12 +172,12 @@ pub struct EventPage {
 /// Adds the `wanted` events of a partition to `streams`, and returns the counts of its rows.
 pub(in crate::job) async fn pull(
     pass: &Pass,
-    row_input: PartitionId,
+    partition: PartitionId,
     wanted: &Wanted,
     now: Timestamp,
     streams: &mut Streams,
 ) -> Result<JobPart> {
-    let mut part = JobPart::new(row_input);
+    let mut part = JobPart::new(partition);
     let mut after = None;
     loop {
         yield_now().await;
@@ -186,7 +186,7 @@ pub(in crate::job) async fn pull(
         // the present range.
         let query =
             EventQuery { map: pass.job.map, wanted: wanted.clone(), hashes: streams.hashes(), now, after };
-        let page = pass.retry(|| pass.host.pull_events(row_input, query.clone())).await?;
+        let page = pass.retry(|| pass.host.pull_events(partition, query.clone())).await?;
 
         for event in &page.events {
             // A rebuild needs every window state that has an event. A replay needs only those that its rows

@@ -164,7 +164,7 @@ impl Streams {
     }
 
     /// Goes on to the hashes that this pass has left out. Returns whether there are any.
-    pub(in crate::job) fn begin_next_pass(&mut self) -> bool {
+    pub(in crate::job) fn begin_next_range(&mut self) -> bool {
         let end = *self.hashes.end();
         if end == self.last_hash || Mutant::ReplayEndsAfterOnePass.is_on() {
             return false;

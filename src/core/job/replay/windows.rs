@@ -219,7 +219,7 @@ impl WindowReplay {
 
     /// Goes on to the streams that the last range has left out. Returns whether there may be any.
     pub(in crate::job) fn begin_next_range(&mut self) -> bool {
-        self.streams.begin_next_pass()
+        self.streams.begin_next_range()
     }
 
     /// The row of a [read](Role::Read).

@@ -131,7 +131,7 @@ impl<'a> StateCheck<'a> {
                 }
             }
 
-            if !streams.begin_next_pass() {
+            if !streams.begin_next_range() {
                 break;
             }
         }

@@ -82,7 +82,7 @@ impl Dormant {
     /// Ends the recovery. Later entries continue the log on disk; if that is damaged, nothing is logged until
     /// the files are replaced.
     pub fn end_recovery(&mut self, is_damaged: bool) {
-        let mode = if is_damaged { Mode::Detached } else { Mode::Logging };
+        let mode = if is_damaged { Mode::Damaged } else { Mode::Logging };
         self.state.persistence = Persistence::new(mode, JoinId::NOBODY, self.end().seq);
     }
 

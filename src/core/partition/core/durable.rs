@@ -45,7 +45,7 @@ impl Core {
             is_learner || setup.configuration.epoch == Epoch(1) || Mutant::TrustsOwnDisk.is_on();
 
         // Files that were found damaged are replaced now. A learner does that at the end of its fill.
-        if !is_learner && state.persistence.mode == Mode::Detached {
+        if !is_learner && state.persistence.mode == Mode::Damaged {
             state.replace_on_disk(Mode::Inheriting);
         }
 

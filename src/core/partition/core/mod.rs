@@ -231,7 +231,7 @@ impl Core {
     /// Whether [`Core::flush`] could have an effect.
     pub fn is_to_flush(&self) -> bool {
         match &self.role {
-            Role::Primary(primary) => primary.peers.is_one_detached() || primary.has_deliveries(),
+            Role::Primary(primary) => primary.peers.is_any_detached() || primary.has_deliveries(),
             Role::Backup(follower) => follower.has_to_flush(),
             Role::Learner(learner) => learner.has_to_flush(),
             Role::Outside => false,

@@ -132,7 +132,7 @@ impl Core {
         let first_seq = tail.packed.front()?.position().seq;
         let index = seq.0.checked_sub(first_seq.0)?;
         let packed = tail.packed.get(index as usize)?;
-        packed.view().visit_keys(PREFETCH_BATCH, |table, key| {
+        packed.as_entry_ref().visit_keys(PREFETCH_BATCH, |table, key| {
             // An outbox is a queue, so its records are not found by their keys.
             if !table.is_outbox() {
                 visit(table, key)

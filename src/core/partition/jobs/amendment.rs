@@ -9,7 +9,7 @@ use embergrid_base::mutant::Mutant;
 use embergrid_definitions::rolling::RowId;
 use embergrid_types::Result;
 
-use super::results::{Stored, outdated};
+use super::results::{BatchChanges, outdated};
 use crate::partition::{
     commit::key_hash::MapKeyHash,
     delivery::outbox::{check_targets, outbox_puts},
@@ -28,7 +28,12 @@ impl WritePath<'_> {
     ///
     /// The reply counts the amendments that are left out: the *locked* ones, which the job may send again,
     /// and the *obsolete* ones, which no longer apply.
-    pub(super) fn amend(&self, known: &MapView, kind: &dyn Rebase, batch: &[Amendment]) -> Result<Stored> {
+    pub(super) fn amend(
+        &self,
+        known: &MapView,
+        kind: &dyn Rebase,
+        batch: &[Amendment],
+    ) -> Result<BatchChanges> {
         let view = if kind.needs_memory() { self.amendable(known)? } else { self.unchanged(known)? };
         let has_same_bindings = view.scores_like(known);
         if kind.needs_same_bindings() && !has_same_bindings {
@@ -37,7 +42,7 @@ impl WritePath<'_> {
 
         let log = &self.log;
         let map = known.map.id;
-        let mut stored = Stored::default();
+        let mut stored = BatchChanges::default();
         let mut outgoing = Vec::new();
         let mut locked = 0;
         let mut obsolete = 0;
@@ -82,6 +87,6 @@ impl WritePath<'_> {
         // The events for the window states of other partitions commit with their rows, in the outbox.
         let outgoing = outgoing.iter().map(|(row, event)| (*row, event));
         stored.changes.extend(outbox_puts(log.next_position(), map, outgoing));
-        Ok(Stored { reply: WorkReply::Amended { locked, obsolete }, ..stored })
+        Ok(BatchChanges { reply: WorkReply::Amended { locked, obsolete }, ..stored })
     }
 }

@@ -8,7 +8,7 @@
 
 use embergrid_types::{Error, Result, RowVersion};
 
-use super::results::{Stored, outdated};
+use super::results::{BatchChanges, outdated};
 use crate::partition::{
     messages::{
         barrier::{Barrier, BarrierPosition},
@@ -21,18 +21,18 @@ use crate::partition::{
 
 impl WritePath<'_> {
     /// The reply to a barrier whose condition holds. `known` is the map as the job knows it.
-    pub(super) fn barrier(&self, known: &MapView, barrier: Barrier) -> Result<Stored> {
+    pub(super) fn barrier(&self, known: &MapView, barrier: Barrier) -> Result<BatchChanges> {
         self.check_barrier(known, barrier)?;
 
         // This barrier asks for the latest event times among the expired rows, in place of a position.
         if matches!(barrier, Barrier::Horizons) {
             let horizons = self.horizons(known);
-            return Ok(Stored { reply: WorkReply::Horizons(horizons), ..Stored::default() });
+            return Ok(BatchChanges { reply: WorkReply::Horizons(horizons), ..BatchChanges::default() });
         }
 
         let reached =
             BarrierPosition { version: RowVersion(self.log.head.seq.0), operation: self.table.last_id().0 };
-        Ok(Stored { reply: WorkReply::Reached(reached), ..Stored::default() })
+        Ok(BatchChanges { reply: WorkReply::Reached(reached), ..BatchChanges::default() })
     }
 
     /// Fails unless the condition of a barrier holds.

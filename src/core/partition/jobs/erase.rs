@@ -12,7 +12,7 @@ use embergrid_definitions::erasure::Eraser;
 use embergrid_types::{Key, MapId, Result};
 use smallvec::SmallVec;
 
-use super::{forget::admit_drop, results::Stored};
+use super::{forget::admit_drop, results::BatchChanges};
 use crate::{
     partition::{
         commit::{entities::committed, key_hash::MapKeyHash},
@@ -29,13 +29,18 @@ use crate::{
 
 impl WritePath<'_> {
     /// The changes for one step of an erasure. They are taken even at the memory limit.
-    pub(super) fn erase(&mut self, known: &MapView, eraser: &Eraser, step: EraseStep) -> Result<Stored> {
+    pub(super) fn erase(
+        &mut self,
+        known: &MapView,
+        eraser: &Eraser,
+        step: EraseStep,
+    ) -> Result<BatchChanges> {
         self.unchanged(known)?;
         match step {
             EraseStep::Rows(keys) => self.erase_rows(known, eraser, &keys),
             EraseStep::LatestRows(entities) => {
                 let removals = entities.iter().filter_map(|entity| self.log.remove_latest(known, entity));
-                Ok(Stored::new(removals.collect()))
+                Ok(BatchChanges::new(removals.collect()))
             }
             EraseStep::AnnouncedEvents => {
                 // Reads count an event that a write has announced but not delivered. If that write was lost,
@@ -46,7 +51,7 @@ impl WritePath<'_> {
                             || event.tags(&plan.layout).any(|tag| eraser.erases(tag))
                     });
                 }
-                Ok(Stored::default())
+                Ok(BatchChanges::default())
             }
             EraseStep::WindowStates(id, keys) => self.erase_window_states(id, eraser, &keys),
         }
@@ -54,7 +59,7 @@ impl WritePath<'_> {
 
     /// Removes those of the rows that belong to an erased entity, and the rows of the latest map that show
     /// them. The reply counts the rows that are locked, which the job sends again.
-    fn erase_rows(&self, view: &MapView, eraser: &Eraser, keys: &[Key]) -> Result<Stored> {
+    fn erase_rows(&self, view: &MapView, eraser: &Eraser, keys: &[Key]) -> Result<BatchChanges> {
         let map = view.map.id;
         let mut changes = SmallVec::new();
         let mut locked = 0;
@@ -78,12 +83,12 @@ impl WritePath<'_> {
         // The other rows are gone, or no longer belong to an erased entity.
         let obsolete = keys.len() - locked - changes.len();
         changes.extend(latest_removals);
-        Ok(Stored { reply: WorkReply::Amended { locked, obsolete }, ..Stored::new(changes) })
+        Ok(BatchChanges { reply: WorkReply::Amended { locked, obsolete }, ..BatchChanges::new(changes) })
     }
 
     /// Drops those of the window states that belong to an erased entity, and blanks the erased values in the
     /// others. `id` is the map or the section of context that keeps them.
-    fn erase_window_states(&mut self, id: MapId, eraser: &Eraser, keys: &[Key]) -> Result<Stored> {
+    fn erase_window_states(&mut self, id: MapId, eraser: &Eraser, keys: &[Key]) -> Result<BatchChanges> {
         let definition = self.log.head.definition(id)?;
         let mut changes = SmallVec::new();
         for key in keys {
@@ -106,6 +111,6 @@ impl WritePath<'_> {
                 changes.push(Change::Window { map: id, change });
             }
         }
-        Ok(Stored::new(changes))
+        Ok(BatchChanges::new(changes))
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use embergrid_types::{Key, MapId, Result, Timestamp};
 use smallvec::SmallVec;
 
-use super::results::Stored;
+use super::results::BatchChanges;
 use crate::{
     partition::{
         commit::log_writer::LogWriter,
@@ -31,7 +31,7 @@ pub(crate) fn forget(
     ids: &[MapId],
     entities: &[Key],
     idle_since: Option<Timestamp>,
-) -> Result<Stored> {
+) -> Result<BatchChanges> {
     path.log.check_disks()?;
     for id in ids {
         path.view.check_not_restoring(id.owner())?;
@@ -60,7 +60,7 @@ pub(crate) fn forget(
     {
         changes.extend(entities.iter().filter_map(|entity| path.log.remove_latest(parent, entity)));
     }
-    Ok(Stored { reply: WorkReply::Forgotten(changes.len()), ..Stored::new(changes) })
+    Ok(BatchChanges { reply: WorkReply::Forgotten(changes.len()), ..BatchChanges::new(changes) })
 }
 
 /// Whether a window state has an event after `since`, or may get one when a delivery commits.

@@ -16,7 +16,7 @@ use embergrid_types::{Error, MapId, PartitionId, Result};
 
 use super::{
     renumber::stamp,
-    results::{Stored, outdated},
+    results::{BatchChanges, outdated},
 };
 use crate::{
     partition::{
@@ -42,24 +42,24 @@ pub fn is_saved(table: MapId, record: &Record) -> bool {
 
 /// The numbers of the partitions that get a record of a backup, in a cluster of `count` partitions.
 ///
-/// `reply_to` is the partition that has saved the record. It is `None` if the backup has another number of
+/// `saved_by` is the partition that has saved the record. It is `None` if the backup has another number of
 /// partitions.
 pub fn restored_partitions(
     table: MapId,
     record: &Record,
-    reply_to: Option<PartitionId>,
+    saved_by: Option<PartitionId>,
     count: u16,
 ) -> Range<u16> {
     let only = |partition: PartitionId| partition.0..partition.0 + 1;
     if table == MapId::WATERMARKS {
         // With another number of partitions, nothing tells where the watermark of a split belongs.
-        reply_to.map_or(0..0, only)
+        saved_by.map_or(0..0, only)
     } else if table != table.delivery_watermarks() {
         // Rows and window states are placed by their keys.
         only(partition_of_packed(record.key(), count))
     } else if is_high_watermark(record) {
         // With another number of partitions, the expired rows could have belonged to any of them.
-        reply_to.map_or(0..count, only)
+        saved_by.map_or(0..count, only)
     } else {
         0..0
     }
@@ -73,7 +73,12 @@ pub(super) fn is_high_watermark(watermark: &Record) -> bool {
 
 impl WritePath<'_> {
     /// The changes that store records of a backup in a table. Records that are there already are skipped.
-    pub(super) fn restore_rows(&self, known: &MapView, table: MapId, rows: Vec<Record>) -> Result<Stored> {
+    pub(super) fn restore_rows(
+        &self,
+        known: &MapView,
+        table: MapId,
+        rows: Vec<Record>,
+    ) -> Result<BatchChanges> {
         self.check_restoring(known)?;
 
         // The log continues above the versions of the backup. A row beyond that would share its version with
@@ -98,7 +103,7 @@ impl WritePath<'_> {
                 changes.push(Change::Put { map: table, old: None, new });
             }
         }
-        Ok(Stored::new(changes))
+        Ok(BatchChanges::new(changes))
     }
 
     /// The changes that store window states of a backup. `map` is the map or the section of context that
@@ -108,13 +113,13 @@ impl WritePath<'_> {
         known: &MapView,
         map: MapId,
         states: Vec<Record>,
-    ) -> Result<Stored> {
+    ) -> Result<BatchChanges> {
         // Without the cluster time, the window states would get a stale time, and soon be dropped as idle.
         self.log.env.now.wall.known()?;
         self.check_restoring(known)?;
 
         let restore = |state| Change::Window { map, change: WindowChange::Restore(state) };
-        Ok(Stored::new(states.into_iter().map(restore).collect()))
+        Ok(BatchChanges::new(states.into_iter().map(restore).collect()))
     }
 
     /// Fails unless the map is being restored, has the definition that the restore knows, and there is memory

@@ -1,8 +1,8 @@
 //! The entry point for the batches that jobs send to a primary.
 //!
 //! Each kind of batch has a handler in a file beside this one. The handler checks the batch against the
-//! latest state of the partition, and returns its changes and its reply as [`Stored`]. This file appends the
-//! changes as one log entry, and sends the reply when that has committed.
+//! latest state of the partition, and returns its changes and its reply as [`BatchChanges`]. This file
+//! appends the changes as one log entry, and sends the reply when that has committed.
 //!
 //! A job computes for a long time, and the map may be redefined meanwhile. So every batch brings the view of
 //! the map that the job has worked with, which the handlers call `known`.
@@ -31,16 +31,16 @@ const DELIVERY_WAIT_US: u64 = 10_000_000;
 
 /// The changes that store one batch, and its reply.
 #[derive(Default)]
-pub(crate) struct Stored {
+pub(crate) struct BatchChanges {
     pub(crate) changes: Changes,
     pub(crate) reply: WorkReply,
     /// The failures of expressions on the rows of the batch.
     pub(crate) incidents: Vec<Incident>,
 }
 
-impl Stored {
+impl BatchChanges {
     pub(crate) fn new(changes: Changes) -> Self {
-        Stored { changes, ..Stored::default() }
+        BatchChanges { changes, ..BatchChanges::default() }
     }
 }
 
@@ -75,7 +75,7 @@ impl WritePath<'_> {
             JobWork::RestoreWindowStates(id, states) => self.restore_window_states(&map, id, states),
             JobWork::Forget { ids, entities, idle_since } => forget(self, &ids, &entities, idle_since),
         };
-        let Stored { changes, reply, incidents } = match resolved {
+        let BatchChanges { changes, reply, incidents } = match resolved {
             Ok(stored) => stored,
             Err(error) => return effects.push(Effect::WorkReply(reply_to, Err(error))),
         };

@@ -18,7 +18,7 @@ use embergrid_definitions::rolling::{Event, Layout, WindowState};
 use embergrid_types::{MapId, Result};
 use smallvec::{SmallVec, smallvec};
 
-use super::results::Stored;
+use super::results::BatchChanges;
 use crate::{
     partition::{
         messages::{
@@ -40,13 +40,13 @@ use crate::{
 impl WritePath<'_> {
     /// Passes a barrier, and opens a journal there. The reply has the position of the barrier, or is `Done`
     /// if there is nothing to rebuild.
-    pub(super) fn open_journal(&mut self, known: &MapView, rebuild: &Arc<Rebuild>) -> Result<Stored> {
+    pub(super) fn open_journal(&mut self, known: &MapView, rebuild: &Arc<Rebuild>) -> Result<BatchChanges> {
         let reached = self.barrier(known, Barrier::Definition)?;
 
         let definition = self.log.head.definition(known.map.id)?;
         let are_all_ready = definition.ready == definition.layout.series();
         if rebuild.is_backfill && are_all_ready {
-            return Ok(Stored::default());
+            return Ok(BatchChanges::default());
         }
 
         self.log.maintenance.journals.open(rebuild);
@@ -60,7 +60,7 @@ impl WritePath<'_> {
         known: &MapView,
         rebuild: &Arc<Rebuild>,
         positions: &[JournalPosition],
-    ) -> Result<Stored> {
+    ) -> Result<BatchChanges> {
         self.unchanged(known)?;
         let journal = self.log.maintenance.journals.of(rebuild)?;
 
@@ -74,7 +74,7 @@ impl WritePath<'_> {
                 readings.push(Some(JournalReading { events, ready_series }));
             }
         }
-        Ok(Stored { reply: WorkReply::Journal(readings), ..Stored::default() })
+        Ok(BatchChanges { reply: WorkReply::Journal(readings), ..BatchChanges::default() })
     }
 
     /// The changes that replace live window states by rebuilt ones. The primary folds at most `allowance`
@@ -88,7 +88,7 @@ impl WritePath<'_> {
         rebuild: &Arc<Rebuild>,
         states: &[RebuiltState],
         mut allowance: usize,
-    ) -> Result<Stored> {
+    ) -> Result<BatchChanges> {
         self.amendable(known)?;
         // Without the cluster time, the window states would get a stale time, and soon be dropped as idle.
         self.log.env.now.wall.known()?;
@@ -121,11 +121,11 @@ impl WritePath<'_> {
             self.admit_replacement(*id, definition, &caught_up, change);
             changes.push(Change::Window { map: *id, change: change(caught_up) });
         }
-        Ok(Stored { reply: WorkReply::Behind(behind), ..Stored::new(changes) })
+        Ok(BatchChanges { reply: WorkReply::Behind(behind), ..BatchChanges::new(changes) })
     }
 
     /// The changes that end a backfill: all series of the map become ready.
-    pub(super) fn activate(&self, known: &MapView) -> Result<Stored> {
+    pub(super) fn activate(&self, known: &MapView) -> Result<BatchChanges> {
         let view = self.amendable(known)?;
         let map = view.map.id;
         let before = self.log.head.definition(map)?;
@@ -136,7 +136,7 @@ impl WritePath<'_> {
         // which time that is.
         let mut changes: Changes = smallvec![Change::Define { map, definition }];
         changes.extend(self.record_seed_horizon(view, before.ready));
-        Ok(Stored::new(changes))
+        Ok(BatchChanges::new(changes))
     }
 
     /// Makes later writes read the window state that the next log entry stores, without waiting for its

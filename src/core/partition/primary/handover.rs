@@ -57,7 +57,7 @@ impl Primary<'_> {
         let peers = &self.primary.peers;
         self.is_serving()
             && self.primary.no_hand_over_until_us <= now_us
-            && !peers.is_one_joining()
+            && !peers.is_any_joining()
             && peers.commit_point(self.state.end().seq).is_some()
             && peers.in_sync().any(|peer| peer.replica.join == to)
             && peers.in_sync().all(|peer| peer.is_responsive(now_us))

@@ -56,7 +56,7 @@ impl Membership<'_> {
         let timing = &env.timing;
         let committed = self.log.state.committed().seq;
         let end = self.log.state.end().seq;
-        let is_busy = self.log.peers.is_one_joining() || matches!(self.log.phase, Phase::HandingOver(_));
+        let is_busy = self.log.peers.is_any_joining() || matches!(self.log.phase, Phase::HandingOver(_));
 
         let peer = &mut self.log.peers.all[index];
         let has_granted_lease = peer.lease_until_us > now_us;

@@ -389,7 +389,7 @@ impl Primary<'_> {
 
         // The rest concerns only replicas that depend on frames. Normally all are attached to links, which
         // replicate for many partitions together.
-        if !self.primary.peers.is_one_detached() {
+        if !self.primary.peers.is_any_detached() {
             return;
         }
 

@@ -86,7 +86,7 @@ pub(crate) enum Mode {
     /// The state is an unfinished copy. Every entry is logged, after those that were shipped.
     Copying { is_whole: bool },
     /// The state is consistent, but comes from damaged files. Nothing is logged until they are replaced.
-    Detached,
+    Damaged,
     /// The normal mode: every entry is logged.
     Logging,
     /// Every entry is logged, but the log counts only once the snapshot that it builds on is saved. That
@@ -157,14 +157,14 @@ impl Persistence {
     /// Whether the node has a disk, and the state is complete as of some log position. Only such a state is
     /// worth keeping when its replica is removed.
     pub(crate) fn is_consistent(&self) -> bool {
-        matches!(self.mode, Mode::Detached | Mode::Logging | Mode::Inheriting)
+        matches!(self.mode, Mode::Damaged | Mode::Logging | Mode::Inheriting)
     }
 
     /// The last entry up to `end` that may be acknowledged. A replica that does not log new entries has
     /// nothing to wait for.
     pub(crate) fn logged(&self, end: Seq) -> Seq {
         match self.mode {
-            Mode::Volatile | Mode::Partial | Mode::Shipping { .. } | Mode::Detached => end,
+            Mode::Volatile | Mode::Partial | Mode::Shipping { .. } | Mode::Damaged => end,
             Mode::Logging | Mode::Copying { .. } => self.logged.min(end),
             Mode::Inheriting => Seq(0),
         }

@@ -180,8 +180,9 @@ impl ReplicaState {
     #[inline]
     pub(crate) fn apply_packed(&mut self, packed: &PackedEntry) -> Option<()> {
         let ReplicaState { store, log, .. } = self;
-        let Some(put) = packed.view().as_put() else {
-            let mut entry = packed.view().unpack_over(|map, key| store.find(map, store.hash(key), key))?;
+        let Some(put) = packed.as_entry_ref().as_put() else {
+            let mut entry =
+                packed.as_entry_ref().unpack_over(|map, key| store.find(map, store.hash(key), key))?;
             self.apply(&mut entry, None);
             return Some(());
         };
@@ -219,7 +220,7 @@ impl ReplicaState {
                 let uncommitted = written.get(&(map, key.to_vec())).cloned();
                 uncommitted.or_else(|| self.store.find(map, self.store.hash(key), key))
             };
-            let Some(entry) = packed.view().unpack_over(latest_row) else { break };
+            let Some(entry) = packed.as_entry_ref().unpack_over(latest_row) else { break };
             entries.push(entry);
         }
         entries

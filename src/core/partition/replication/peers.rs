@@ -454,7 +454,7 @@ impl Peers {
     }
 
     /// Whether any replica depends on frames.
-    pub(crate) fn is_one_detached(&self) -> bool {
+    pub(crate) fn is_any_detached(&self) -> bool {
         self.all.iter().any(|peer| !peer.is_attached())
     }
 
@@ -511,7 +511,7 @@ impl Peers {
     }
 
     /// Whether a replica is on its way into the in-sync set.
-    pub(crate) fn is_one_joining(&self) -> bool {
+    pub(crate) fn is_any_joining(&self) -> bool {
         let is_joining =
             |peer: &Peer| matches!(peer.state, PeerState::Joining { .. } | PeerState::Proposed { .. });
         self.all.iter().any(is_joining)

@@ -244,10 +244,10 @@ impl MapView {
                 continue;
             }
             if let Some(plan) = &self.rolling {
-                unvisited.extend(plan.sources(column));
+                unvisited.extend(plan.inputs_of(column));
             }
             if let Some(enricher) = &self.enricher {
-                unvisited.extend(enricher.sources(column));
+                unvisited.extend(enricher.inputs_of(column));
             }
         }
 

@@ -68,7 +68,7 @@ impl Demand {
 
             (Demand::Bytes, value @ Value::Bytes(_)) => Ok(value),
             (Demand::Bytes, Value::Str(text)) => {
-                row_input.scan(text.len())?;
+                row_input.spend_scan(text.len())?;
                 Ok(Value::Bytes(text.into_owned().into_bytes().into()))
             }
             (Demand::Bytes, _) => Err(Fault::Cast("bytes")),
@@ -103,7 +103,7 @@ fn number(value: &Value<'_>, row_input: &RowInput<'_>) -> Result<Option<Value<'s
         Value::Int(integer) => Some(Value::Int(*integer)),
         Value::Float(float) => Some(canonical(*float)),
         Value::Str(text) => {
-            row_input.convert(text)?;
+            row_input.spend_conversion(text)?;
             parse_number(text.trim())
         }
         _ => None,

@@ -70,9 +70,10 @@ impl CachedLogin {
     /// Revokes the login unless it is still valid, and returns whether it is.
     fn review(&mut self, catalog: &Catalog, now: Timestamp) -> bool {
         let is_unchanged = || {
-            // `is_news` says that the token's claims have yet to be recorded in the catalog. That becomes
-            // true again if an older token, which no node had seen, has been recorded since.
-            let is_current = |it: &&Arc<Provider>| it.spec == self.spec && !it.is_news(&self.token.user);
+            // `needs_recording` says that the token's claims have yet to be recorded in the catalog. That
+            // becomes true again if an older token, which no node had seen, has been recorded since.
+            let is_current =
+                |it: &&Arc<Provider>| it.spec == self.spec && !it.needs_recording(&self.token.user);
             let provider = catalog.providers().get(&self.token.user.provider).filter(is_current);
             provider.and_then(|provider| provider.user_of(&self.token.user)).as_ref()
                 == self.login.user().map(|user| &**user)
@@ -115,7 +116,7 @@ impl Providers {
         let (token, spec) = self.verify(text).await?;
 
         let provider = || self.grid.catalog().providers().get(&token.user.provider).cloned();
-        if provider().is_some_and(|provider| provider.is_news(&token.user)) {
+        if provider().is_some_and(|provider| provider.needs_recording(&token.user)) {
             self.grid.change_resources(Command::RecordUser(token.user.clone())).await?;
         }
 

@@ -116,13 +116,13 @@ impl PackedEntry {
     }
 
     /// Borrows the bytes for reading.
-    pub(crate) fn view(&self) -> EntryRef<'_> {
+    pub(crate) fn as_entry_ref(&self) -> EntryRef<'_> {
         EntryRef::new(&self.bytes, &[])
     }
 
     /// The catalog version in effect after the entry.
     pub(crate) fn catalog(&self) -> CatalogVersion {
-        self.view().head().map(|(_, view)| view).unwrap_or_default()
+        self.as_entry_ref().head().map(|(_, view)| view).unwrap_or_default()
     }
 
     /// The entry's position in the log.

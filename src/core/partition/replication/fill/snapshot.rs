@@ -33,7 +33,7 @@ impl ReplicaState {
         match self.persistence.mode {
             Mode::Volatile => self.log.share_rows(&self.store),
             // The disk has no log that leads to this state.
-            Mode::Partial | Mode::Shipping { .. } | Mode::Detached => {
+            Mode::Partial | Mode::Shipping { .. } | Mode::Damaged => {
                 self.log.share_rows(&self.store);
                 self.replace_on_disk(Mode::Logging);
             }

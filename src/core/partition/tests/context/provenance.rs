@@ -1,4 +1,4 @@
-//! The origins of the values of `first`, `last` and `sequence` (protocol rule 95).
+//! The provenance of the values of `first`, `last` and `sequence` (protocol rule 95).
 
 use embergrid_base::row::{RowRef, Scalar};
 use embergrid_definitions::rolling::Tag;
