@@ -29,7 +29,7 @@ their licences and notices, and those of the C libraries that the crates bundle.
 class Component(NamedTuple):
     name: str
     license: str
-    #: The texts of its licences and notices, by their origin.
+    #: The texts of its licences and notices, by their provenance.
     texts: dict[str, str]
 
 
@@ -97,11 +97,11 @@ def main(features):
     copies = defaultdict(list)
     for component in components:
         print(f"{component.name}: {component.license}")
-        for origin, text in component.texts.items():
-            copies[" ".join(text.split())].append((f"{component.name}: {origin}", text))
+        for provenance, text in component.texts.items():
+            copies[" ".join(text.split())].append((f"{component.name}: {provenance}", text))
     for same in copies.values():
-        origins, texts = zip(*same, strict=True)
-        print("", "=" * 100, *origins, "-" * 100, texts[0].strip("\n"), sep="\n")
+        provenances, texts = zip(*same, strict=True)
+        print("", "=" * 100, *provenances, "-" * 100, texts[0].strip("\n"), sep="\n")
 
 
 if __name__ == "__main__":

@@ -4,7 +4,7 @@
 
 It downloads the networks from Hugging Face, and keeps their ONNX files in DIRECTORY. It needs Linux, `onnx` and `onnxruntime`, and
 for the first run `torch`, `onnxscript`, `transformers` and `timm`. Without `--program`, it builds benches/network.rs with the
-profile `release`. The sides take turns on the same input, and a figure is the median of the rounds. Tokenizing and decoding are left out.
+profile `release`. The sides alternate on the same input, and a figure is the median of the rounds. Tokenizing and decoding are left out.
 """
 
 import argparse

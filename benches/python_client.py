@@ -2,7 +2,7 @@
 
     EMBERGRID_BINARY=target/release/embergrid python benches/python_client.py [ROWS [ROUNDS]]
 
-The model is the bundled one for payments: 100 trees over 30 features. The two clients take turns, each time on an empty
+The model is the bundled one for payments: 100 trees over 30 features. The two clients alternate, each time on an empty
 map, and the medians of the rounds are printed. Python's time includes reading the frame and building that of the scores.
 """
 

@@ -4,11 +4,11 @@
 
     rank      the best 10 of 500 candidates, by 200 trees over 32 features, on one node and on three
     vectors   the nearest 10 of 10,000 vectors of 384
-    keys      a statement of 500 keys, and an index lookup, against gets
+    keys      a statement of 500 keys, and a point read by an index, against gets
     join      DuckDB joins 5 million payments with a small map; it runs only if it is named
 
 It needs the Python package, the libraries of python/tests/requirements.txt, `redis` with `hiredis`, and `redis-server`.
-The sides take turns with the same requests, and must give the same rows. A figure is the median of the rounds' medians.
+The sides alternate with the same requests, and must give the same rows. A figure is the median of the rounds' medians.
 """
 
 import argparse
@@ -157,11 +157,11 @@ def keys(options, random):
             "get of one of them": lambda card: payments.get(card, affinity=f"c{card}") is not None,
             f"get_all of the {ROWS_A_CARD}": lambda card: all(payments.get_all([(card + at * CARDS, f"c{card}") for at in range(ROWS_A_CARD)])),
         }
-        compare("an index lookup", sides, random.integers(CARDS, size=10 * options.requests).tolist(), options.rounds)
+        compare("a point read by an index", sides, random.integers(CARDS, size=10 * options.requests).tolist(), options.rounds)
 
 
 def load_payments(grid, rows, key, random):
-    """The cards take turns, and the amounts are uniform from 0 to 1,000."""
+    """The cards come in turn, and the amounts are uniform from 0 to 1,000."""
     payments = grid.create_map("payments", key=key, columns=[{"name": "card", "type": "str"}, {"name": "amount", "type": "f64"}])
     cards = pa.array([f"c{card}" for card in range(CARDS)])
     for first in range(0, rows, LOAD_ROWS):

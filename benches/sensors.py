@@ -4,7 +4,7 @@
 
 An autoencoder scores each reading with the 15 before it. One Python client sends one reading at a time, to one node or one Redis.
 It needs the Python package, the libraries of tests/networks/requirements.txt, `redis` with `hiredis`, and `redis-server`.
-The sides take turns with the same readings, and must give the same scores. A figure is the median of the rounds' medians.
+The sides alternate with the same readings, and must give the same scores. A figure is the median of the rounds' medians.
 """
 
 import argparse
@@ -40,7 +40,7 @@ class Reading(NamedTuple):
 
 
 def generate(first, count, random):
-    """The devices take turns, and each reports once a second."""
+    """The devices come in turn, and each reports once a second."""
     numbers = range(first, first + count)
     return [Reading(n, f"d{n % DEVICES}", START_MS + n // DEVICES * 1_000, random.normal(size=len(CHANNELS)).astype("f4")) for n in numbers]
 

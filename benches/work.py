@@ -3,9 +3,9 @@
     python3 benches/work.py target/release/embergrid [BASELINE_BINARY ..] [--rounds 15] [--only REGEX] [--syscalls] [--redis]
 
 The counts vary by a few percent between runs, and are taken once, with the nodes of one binary at a time. CPU time varies
-nearly as much as throughput, so for these two the nodes of all binaries stay up, and take turns in short runs. The result is the
+nearly as much as throughput, so for these two the nodes of all binaries stay up, and alternate in short runs. The result is the
 median of the rounds, and that of their ratios to the last binary, with its quartiles. With `--redis`, as many Redis primaries as nodes, with
-as many copies, take their turns at the sets too, and a further line has their figure and each binary's ratio to it.
+as many copies, run the sets in turn too, and a further line has their figure and each binary's ratio to it.
 For idle nodes, 10,000 us of CPU time are 1 % of a core.
 
 It needs Linux, `wrk` and an idle machine, as the kernel counts packets for all processes together. `--syscalls` needs `perf` and the
@@ -202,7 +202,7 @@ def count_alone(binary, load, with_system_calls):
 
 
 def time_in_turns(binaries, load, rounds, with_redis):
-    """The figures of each round and binary, followed by those of Redis. Their turns are reversed from round to round."""
+    """The figures of each round and binary, followed by those of Redis. Their order is reversed from round to round."""
     with contextlib.ExitStack() as stack:
         writers = [Writer(binary, load, rounds, stack) for binary in binaries]
         writers += [RedisWriter(load, stack)] if with_redis else []

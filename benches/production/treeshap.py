@@ -3,7 +3,7 @@
     EMBERGRID_BINARY=target/release/embergrid python benches/production/treeshap.py [ROWS [ROUNDS]]
 
 All times are CPU time. Ours is that of the node and of this process together, so it includes packing the rows, the
-network, scoring each row and the JSON of the answer. The two take turns, and the medians of the rounds are printed. The
+network, scoring each row and the JSON of the answer. The two alternate, and the medians of the rounds are printed. The
 goal is twice the library's speed. It needs Linux, and a release build of the package.
 """
 

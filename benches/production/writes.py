@@ -2,7 +2,7 @@
 
     EMBERGRID_BINARY=target/release/embergrid python benches/production/writes.py [ROWS [ROUNDS]]
 
-One node without a disk has a map for each variant. They take short turns, and each ratio is the median over the rounds of the ratio
+One node without a disk has a map for each variant. They alternate in short runs, and each ratio is the median over the rounds of the ratio
 within a round. Speeds are by the node's CPU time at full load; p99 is that of single writes at a fixed rate. The variant
 `plain_again` shows the noise. It needs Linux, the Python package and XGBoost.
 """

@@ -233,7 +233,7 @@ mutants! {
     JobKeepsLaterScores,
     /// Rule 23: a row without its score is not marked.
     StoresUnmarked,
-    /// Rule 23: a new primary does not look for marks.
+    /// Rule 23: a new primary does not look for missing flags.
     ForgetsDebts,
     /// Rule 24: a row expires although its time to live was renewed.
     ExpiresAnyway,
@@ -360,9 +360,9 @@ mutants! {
     RepliesBeforeDelivery,
     /// Rule 64: a delivery is acknowledged before its entry commits.
     AcknowledgesBeforeCommit,
-    /// Rule 64: a mark holds only the seq of the last event.
+    /// Rule 64: a delivery watermark holds only the seq of the last event.
     WatermarksWithoutGeneration,
-    /// Rule 64: a fill does not copy the marks.
+    /// Rule 64: a fill does not copy the delivery watermarks.
     CopyLacksDeliveryWatermarks,
     /// Rule 64: of the events of one entity in one entry, only the first is folded.
     FoldsOneEventPerEntry,
@@ -370,13 +370,13 @@ mutants! {
     RefusesDeliveriesWhenFull,
     /// Rule 92: a read counts only the delivered events.
     IgnoresAnnouncedEvents,
-    /// Rule 92: a read that arrives after the delivery of its event makes it pending again.
+    /// Rule 92: a read that arrives after the delivery of its event announces it again.
     AnnouncesAfterDelivery,
     /// Rule 92: the repeat of a read is answered again, and counts later events.
     RereadsOnRepeat,
-    /// Rule 92: a retry at a new primary does not replace the pending event of its first attempt.
+    /// Rule 92: a retry at a new primary does not replace the announced event of its first attempt.
     KeepsVoidEvents,
-    /// Rule 93: a read does not wait for its turn.
+    /// Rule 93: a read does not wait for its predecessors.
     IgnoresRanks,
     /// Rule 66: every write of a row with a true label counts that label.
     CountsLabelsTwice,
@@ -411,7 +411,7 @@ mutants! {
     GoesOnAfterRefusal,
     /// Rule 71: a batch is taken although its range begins above the watermark.
     IgnoresGaps,
-    /// Rule 71: a batch with turns runs beside another batch of its split.
+    /// Rule 71: a batch with ranks runs beside another batch of its split.
     RunsSplitTwice,
     /// Rule 72: a reader stores its offset in the catalog, and the next one starts there.
     StartsFromCatalog,
@@ -419,7 +419,7 @@ mutants! {
     OvertakesDeadLetters,
     /// Rule 99: a merge passes on events while another split has unread records.
     OvertakesUnreadSplit,
-    /// Rule 97: a delete at the origin removes an event.
+    /// Rule 97: an upstream delete removes an event.
     SourceRemovesEvents,
     /// Rule 97: an update that finds no row is an event.
     UpdateInsertsEvent,
@@ -427,11 +427,11 @@ mutants! {
     IgnoresLabelPosition,
     /// Rule 97: an event gets values that its own transaction has overwritten.
     SendsUncommittedVersions,
-    /// Rule 98: a sweep removes rows without a mark too.
+    /// Rule 98: a sweep removes rows without a source tag too.
     SweepsUnmarkedRows,
-    /// Rule 98: the row of a refused record keeps its old mark.
+    /// Rule 98: the row of a refused record keeps its old source tag.
     SweepsRefusedRows,
-    /// Rule 98: an update drops the mark of its row.
+    /// Rule 98: an update drops the source tag of its row.
     UpdateDropsTag,
     /// Rule 100: a dead letter without a row is written, although its source may have removed that row.
     RetriesRemovedRows,

@@ -168,7 +168,7 @@ families! {
     sessions(): Gauge = "embergrid_sessions",
         "Client sessions open.";
     throttled_batches(queue): Counter = "embergrid_throttled_batches_total",
-        "Batches of bulk writes that waited for their turn, because the `workers` or the `score_pool` were \
+        "Batches of bulk writes that were queued, because the `workers` or the `score_pool` were \
          congested.";
     subscriptions(): Gauge = "embergrid_subscriptions",
         "Subscriptions open.";

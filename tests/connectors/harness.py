@@ -241,7 +241,7 @@ features = [{{ name = "n", agg = "count", over = "30d" }}]
 
 
 def mirror(name="readings"):
-    """The same columns in a state map, which follows the updates and deletes of its origin."""
+    """The same columns in a state map, which follows the updates and deletes of its upstream."""
     return readings(name).split(f"[map.{name}.rolling]")[0]
 
 

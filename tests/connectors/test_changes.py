@@ -1,4 +1,4 @@
-"""Changes at the origin, rows with several writers, and the rows that a resync removes (protocol rules 97 and 98)."""
+"""Upstream changes, rows with several writers, and the rows that a resync removes (protocol rules 97 and 98)."""
 
 import json
 

@@ -95,7 +95,7 @@ def generate(golden: Golden, features: list[str]) -> list[Probes]:
 
 
 def answered(golden: Golden, kinds: list[tuple[pd.DataFrame, list[str]]]) -> list[Probes]:
-    """Asks the library for each kind of rows, which come with their origins."""
+    """Asks the library for each kind of rows, which come with their provenance."""
     answers = ((rows, origins, *_ask(golden, rows)) for rows, origins in kinds)
     return [
         Probes(golden.plain(rows[taken]), predictions[taken], list(itertools.compress(origins, taken)))
@@ -136,7 +136,7 @@ def _changed(frame: pd.DataFrame, changes: list[Change]) -> pd.DataFrame:
 
 
 def described(frame: pd.DataFrame, changes: list[Change]) -> tuple[pd.DataFrame, list[str]]:
-    """A row for each change, and its origin."""
+    """A row for each change, and its provenance."""
     origins = [f"row {row} of the sample with `{name}` set to {value!r:.80}" for row, name, value in changes]
     return _changed(frame, changes), origins
 

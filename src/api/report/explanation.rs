@@ -32,7 +32,7 @@ pub struct Explanation {
     pub rows: Vec<RowExplanation>,
 }
 
-/// The origin of a stored score.
+/// The provenance of a stored score.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ScoredBy {
     /// The binding's name.

@@ -79,8 +79,8 @@ pub struct SourceSpec {
     /// Kafka: the effect of a record without a value. With an `envelope` it is always a delete.
     #[serde(default)]
     pub tombstones: Tombstones,
-    /// In an event map: a `bool` label that turns true when the origin deletes the row. Without it, deletes
-    /// are ignored there.
+    /// In an event map: a `bool` label that turns true when the upstream database deletes the row. Without
+    /// it, deletes are ignored there.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delete_label: Option<String>,
     /// Kafka, files and S3: the order in which a map with rolling features gets the events of several

@@ -255,7 +255,7 @@ fn effects_of_change(name: &str, old: &SourceSpec, new: &SourceSpec) -> Vec<Stri
     let rows = if new.table.is_none() {
         format!(
             "earlier records are not read again, except those of the last 10 s, and their rows stay as they \
-             are: `embergrid connector reset {name} --to earliest` reads those that the origin still has"
+             are: `embergrid connector reset {name} --to earliest` reads those that are still upstream"
         )
     } else if puts_table(new) && old.filter != new.filter {
         "it reads the table again, and a state map loses its rows that fail the new `where`; \

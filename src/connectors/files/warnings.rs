@@ -132,7 +132,9 @@ impl Finding {
                  record. Write fewer and larger files"
             ),
             Self::Vanished(name) => {
-                format!("the file `{name}` vanished before its turn, and its records are lost: restore it")
+                format!(
+                    "the file `{name}` vanished while it was queued, and its records are lost: restore it"
+                )
             }
             Self::Gap => format!(
                 "a log of `{}` vanished while the source was stopped, and any lines written to it \

@@ -65,7 +65,7 @@ pub(crate) trait RetryDecoder: Send {
 /// The writes of a letter that cannot be decoded again.
 pub(crate) fn incomplete() -> Writes {
     Error::invalid("the record was too large for its letter, which has only its beginning")
-        .hint("send it again at its origin, and remove the letter")
+        .hint("send it again from the upstream system, and remove the letter")
         .into()
 }
 

@@ -155,7 +155,7 @@ impl Hold {
     pub fn error(self, connector: &str) -> Error {
         let reason = match self {
             Hold::Overwritten => "its row has other values, which may be newer",
-            Hold::Removed => "the map lacks its row, which the origin may have deleted since",
+            Hold::Removed => "the map lacks its row, which may have been deleted upstream since",
             Hold::Erased => "the map has had an erasure since, which may concern this record",
             Hold::Expired => "it is older than the map's rows get, so its row may have come and gone since",
             Hold::Reread => "its record had been read before, so its row may have come and gone",

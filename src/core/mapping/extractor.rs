@@ -309,5 +309,5 @@ impl<'a> Record<'a> {
 /// The error for a formula whose result depends on an unknown field.
 fn undisclosed(formula: &Formula) -> Error {
     Error::invalid(format!("`{}` needs a field that the change leaves out", shown_name(formula.expr.text())))
-        .hint("let the origin send whole rows: in PostgreSQL, with REPLICA IDENTITY FULL")
+        .hint("let the upstream database send whole rows: in PostgreSQL, with REPLICA IDENTITY FULL")
 }

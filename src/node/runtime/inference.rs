@@ -297,7 +297,7 @@ mod tests {
         let runtime = Handle::current();
         tokio::select! {
             biased;
-            _ = queue.run(&runtime, QUEUE_BYTES, || Ok(())) => panic!("it has no turn"),
+            _ = queue.run(&runtime, QUEUE_BYTES, || Ok(())) => panic!("it has no permit"),
             refused = queue.run(&runtime, 1, || Ok(())) => assert_eq!(refused.unwrap_err().class, Class::Overloaded),
         }
         queue.runs.add_permits(1);

@@ -181,7 +181,7 @@ mod tests {
         while scans.iter().any(|scan| !scan.is_finished()) {
             yield_now().await;
             let before = std::mem::replace(&mut seen, scanned.load(Relaxed));
-            assert!(seen - before <= 2, "{} turns at a time", seen - before);
+            assert!(seen - before <= 2, "{} time slices at a time", seen - before);
         }
         assert_eq!(scanned.load(Relaxed), 100);
     }

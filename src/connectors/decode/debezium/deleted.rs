@@ -68,7 +68,7 @@ impl Fields for Deleted<'_> {
                 "the delete has no value of `{}`, which identifies its row in the map",
                 dummy.name
             ))
-            .hint("let the origin send whole rows: in PostgreSQL, with REPLICA IDENTITY FULL"));
+            .hint("let the upstream database send whole rows: in PostgreSQL, with REPLICA IDENTITY FULL"));
         }
 
         let is_key = mapping.key_inputs().any(|key| key.index == input.index);

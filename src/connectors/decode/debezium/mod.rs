@@ -67,7 +67,7 @@ impl Debezium {
             // A truncation names no rows, so the map cannot follow it.
             (Op::Truncate, ..) if mapping.deletes == DeleteEffect::RemovesRow => {
                 return Err(Error::invalid("the table was truncated, and the map still has its rows")
-                    .hint("remove the earlier rows from the map; at the origin, prefer DELETE to TRUNCATE"));
+                    .hint("remove the earlier rows from the map; upstream, prefer DELETE to TRUNCATE"));
             }
             (Op::Truncate, ..) => {
                 mapping.count_ignored();

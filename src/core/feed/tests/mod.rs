@@ -470,7 +470,7 @@ fn short_slices_tell_the_same_in_more_of_them() {
     let (whole, least) = told_in_slices(u64::MAX);
     for (steps, slices) in [(1, 100), (200, 30)] {
         let (told, taken) = told_in_slices(steps);
-        assert!(taken > least.max(slices), "{taken} turns");
+        assert!(taken > least.max(slices), "{taken} time slices");
         assert_eq!(told.iter().filter(|line| line.starts_with("snapshot end")).count(), 1);
         assert_eq!(state(&told), state(&whole));
     }
@@ -494,7 +494,7 @@ fn who_has_much_to_hear_lets_others_have_their_slice() {
     (0..50).for_each(|number| drop(stream.bench.request(put(0, &number.to_string(), "x"))));
     // Enough for one entry.
     stream.steps = 1;
-    assert_eq!(stream.advance(), NOTHING, "this turn only wakes the subscribers");
+    assert_eq!(stream.advance(), NOTHING, "this slice only wakes the subscribers");
     assert_eq!(stream.advance(), ["(1, 2] added a=1/-/-@2 at 2"]);
     assert_eq!(stream.advance(), ["(1, 3] added 0=x@3 at 3"]);
     while stream.has_work() {
@@ -549,7 +549,7 @@ fn a_slice_may_end_within_an_entry_which_is_told_whole() {
     let mut stream = scored_at_once(&["a", "b", "c"], "risk > 0.5 AND __key <> 'b'");
     // Enough for one row.
     stream.steps = 1;
-    assert_eq!(stream.advance(), NOTHING, "this turn only wakes the subscriber");
+    assert_eq!(stream.advance(), NOTHING, "this slice only wakes the subscriber");
     assert_eq!(stream.advance(), NOTHING);
     assert_eq!(stream.advance(), NOTHING);
     assert_eq!(

@@ -54,7 +54,7 @@ impl Primary<'_> {
         assert_eq!(
             head.uncommitted.len(),
             self.state.tail.iter().count(),
-            "an uncommitted entry is not pending"
+            "an uncommitted entry is not tracked"
         );
 
         match self.primary.phase {

@@ -174,7 +174,7 @@ impl WritePath<'_> {
             Ok(index) => log.head.uncommitted.add_retry(index, reply),
             Err(_) => false,
         };
-        debug_assert!(is_uncommitted, "every uncommitted entry is pending");
+        debug_assert!(is_uncommitted, "every uncommitted entry is tracked");
     }
 
     /// Refuses a new request that the partition cannot take now.

@@ -364,7 +364,7 @@ fn check_complete(replacement: &Replacement, view: &MapView) -> Result<()> {
         "the update leaves out the unchanged column `{name}`, and the map has no row to take it from"
     );
     Err(Error::not_found(message).hint(
-        "have the origin send whole rows (in PostgreSQL with `REPLICA IDENTITY FULL`), and update the row \
-         again",
+        "have the upstream database send whole rows (in PostgreSQL with `REPLICA IDENTITY FULL`), and \
+         update the row again",
     ))
 }

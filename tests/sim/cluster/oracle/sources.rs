@@ -104,7 +104,7 @@ impl Ledger {
         let is_stale =
             |key: &Key, writers: &[(SplitId, Offset)]| writers.iter().any(is_put) && !snapshot.contains(key);
         let left = self.writers.iter().find(|(key, writers)| is_stale(key, writers));
-        ensure(left.is_none(), || format!("a sweep leaves a row that its origin lacks: {left:?}"))?;
+        ensure(left.is_none(), || format!("a sweep leaves a row that its upstream lacks: {left:?}"))?;
         let lost = self.swept.iter().find(|(key, writers)| !is_stale(key, writers));
         ensure(lost.is_none(), || format!("a sweep removes a row of its snapshot or of a client: {lost:?}"))
     }

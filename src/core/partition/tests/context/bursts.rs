@@ -59,7 +59,7 @@ fn an_event_counts_once_at_every_step_from_its_read_to_the_commit_of_its_deliver
         assert_eq!(map.counted(), Some(2));
     }
     assert_eq!(replies, ["a1 n=0 sales=1"]);
-    assert_eq!(map.sales(), "1", "a dry run counts no pending event");
+    assert_eq!(map.sales(), "1", "a dry run counts no announced event");
 }
 
 #[test]

@@ -31,7 +31,7 @@ final class Admission {
             throw EmbergridException.interrupted();
         }
         if (!wait.isAdmitted) {
-            throw new EmbergridException(ErrorClass.OVERLOADED, "the pending asynchronous calls have " + maxBytes + " bytes",
+            throw new EmbergridException(ErrorClass.OVERLOADED, "the queued and running asynchronous calls have " + maxBytes + " bytes",
                     "make fewer calls at a time, or raise `maxPendingBytes`");
         }
         return wait.bytes;

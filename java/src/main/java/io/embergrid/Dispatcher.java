@@ -29,7 +29,7 @@ final class Dispatcher {
     private final Set<Call> pending = new HashSet<>();
     private final Ordering ordering = new Ordering();
     private boolean isClosed;
-    /** Whether the pending calls are being abandoned, so that the end of one must not start the next. */
+    /** Whether the queued and running calls are being abandoned, so that the end of one must not start the next. */
     private volatile boolean isAbandoning;
 
     Dispatcher(Settings settings, Transport transport) {
@@ -148,7 +148,7 @@ final class Dispatcher {
         batcher.bypassStalls();
     }
 
-    /** Refuses new calls, and waits for the pending ones. An interrupt abandons them instead. */
+    /** Refuses new calls, and waits for the queued and running ones. An interrupt abandons them instead. */
     void close() {
         if (!drain()) {
             isAbandoning = true;

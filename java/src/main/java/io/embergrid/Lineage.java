@@ -3,7 +3,7 @@ package io.embergrid;
 import com.fasterxml.jackson.databind.JsonNode;
 
 /**
- * The origin of some of a row's scores.
+ * The provenance of some of a row's scores.
  *
  * @param binding the binding that computed them
  * @param model its model
