@@ -204,7 +204,7 @@ impl v1::PutOp {
         let ranks: Option<Vec<BatchRank>> =
             if self.ranks.len() <= MAX_RANKS { self.ranks.iter().map(batch_rank).collect() } else { None };
         let mut ranks = ranks.ok_or_else(|| {
-            Error::invalid("the `turns` of a put are malformed").hint(format!(
+            Error::invalid("the `ranks` of a put are malformed").hint(format!(
                 "send at most {MAX_RANKS}, each with a `window`, and with `section` and `rank` below 256"
             ))
         })?;
