@@ -193,7 +193,7 @@ impl v1::PutOp {
     pub fn checked_ranks(&self) -> Result<Vec<BatchRank>, Error> {
         /// Each section that a map can have is read under one entity, and counts under another.
         const MAX_RANKS: usize = 2 * MAX_SECTIONS;
-        let batch_rank = |batch_rank: &v1::BatchRank| {
+        let from_wire = |batch_rank: &v1::BatchRank| {
             Some(BatchRank {
                 window: batch_rank.window?.checked()?,
                 batch: batch_rank.batch,
@@ -202,7 +202,7 @@ impl v1::PutOp {
         };
 
         let ranks: Option<Vec<BatchRank>> =
-            if self.ranks.len() <= MAX_RANKS { self.ranks.iter().map(batch_rank).collect() } else { None };
+            if self.ranks.len() <= MAX_RANKS { self.ranks.iter().map(from_wire).collect() } else { None };
         let mut ranks = ranks.ok_or_else(|| {
             Error::invalid("the `ranks` of a put are malformed").hint(format!(
                 "send at most {MAX_RANKS}, each with a `window`, and with `section` and `rank` below 256"
@@ -217,12 +217,12 @@ impl v1::PutOp {
     /// The same put with these ranks.
     #[must_use]
     pub fn with_ranks(self, ranks: &[BatchRank]) -> Self {
-        let batch_rank = |batch_rank: &BatchRank| v1::BatchRank {
+        let to_wire = |batch_rank: &BatchRank| v1::BatchRank {
             window: Some(batch_rank.window.into()),
             batch: batch_rank.batch,
             rank: batch_rank.rank.into(),
         };
-        v1::PutOp { ranks: ranks.iter().map(batch_rank).collect(), ..self }
+        v1::PutOp { ranks: ranks.iter().map(to_wire).collect(), ..self }
     }
 }
 

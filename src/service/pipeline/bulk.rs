@@ -178,7 +178,7 @@ impl Bulk {
         yield_now().await;
         let Service { grid, limits, window_queues, .. } = &self.service;
         let is_slow = are_scored(window) && self.max_writes() < Self::WINDOW;
-        let batch_rank =
+        let window_permit =
             if is_slow { window_queues.take(self.map.map.id, grid.score_threads()).await } else { None };
         let permit = self.admit(window).await;
 
@@ -190,7 +190,7 @@ impl Bulk {
         submit(&mut pipeline, &self.map, window);
         // The throttle must see this window in the queues before it admits the next batch.
         drop(permit);
-        let mut failure = with_permit(batch_rank, await_answers(&mut pipeline)).await;
+        let mut failure = with_permit(window_permit, await_answers(&mut pipeline)).await;
 
         // Repeat the updates that were refused for lack of memory, as long as their number falls.
         let mut tried = window.len();

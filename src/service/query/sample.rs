@@ -183,10 +183,10 @@ impl SampleOptions<'_> {
 /// Takes this node's part of a sample. The inner error is the caller's, and the outer one this node's.
 async fn take(grid: Grid, request: TakeSample) -> Result<Result<NodeSample>> {
     grid.adopt(request.catalog).await?;
-    let time_slice = SAMPLES.acquire().await;
+    let permit = SAMPLES.acquire().await;
     let recent = grid.recent_writes(request.map, request.since).await;
     always_offload(move || {
-        let _permit = time_slice;
+        let _permit = permit;
         Ok(select(&grid, &request, recent))
     })
     .await

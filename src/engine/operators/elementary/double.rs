@@ -188,8 +188,8 @@ fn waves(values: &mut [f32], phase: f64, exact: fn(f32) -> f32) {
 #[inline(always)]
 fn wave(x: f32, phase: f64) -> f32 {
     let n = f64::from(x) * FRAC_1_PI + phase + ROUNDER;
-    let ranks = n - ROUNDER - phase;
-    let r = f64::from(x) - ranks * PI.0 - ranks * PI.1;
+    let half_periods = n - ROUNDER - phase;
+    let r = f64::from(x) - half_periods * PI.0 - half_periods * PI.1;
 
     let z = r * r;
     let high = 1.0 / 362_880.0 + z * (-1.0 / 39_916_800.0 + z * (1.0 / 6_227_020_800.0));

@@ -163,18 +163,18 @@ fn note_sent(desk: &mut Desk<'_>, key: &Key, purchase: &Purchase, batch: Option<
 
 fn purchase(desk: &mut Desk<'_>) -> (Key, Purchase) {
     let Desk { dice, oracles, span_us, .. } = desk;
-    let mut batch_rank = |slot| oracles.key_rotation.rotation(slot, DIGITS.into());
+    let mut rotation = |slot| oracles.key_rotation.rotation(slot, DIGITS.into());
     let late_ms = if dice.percent(10) { dice.below(2_000) } else { 0 };
     let purchase = Purchase {
         amount: dice.below(800) as i64,
-        card: batch_rank(dice.between(CARDS.0, CARDS.1)).0,
+        card: rotation(dice.between(CARDS.0, CARDS.1)).0,
         time: Timestamp((clock::elapsed(span_us.0).0 - late_ms as i64) / TICK_MS * TICK_MS),
-        merchant: batch_rank(if dice.percent(60) {
+        merchant: rotation(if dice.percent(60) {
             HOT_MERCHANT
         } else {
             dice.between(MERCHANTS.0, MERCHANTS.1)
         }),
-        device: dice.percent(85).then(|| batch_rank(dice.between(DEVICES.0, DEVICES.1))),
+        device: dice.percent(85).then(|| rotation(dice.between(DEVICES.0, DEVICES.1))),
         customer: dice.percent(85).then(|| dice.below(CUSTOMERS) as i64),
         is_fraud: dice.percent(5),
         fraud_at: None,
