@@ -1,5 +1,6 @@
 //! Runs jobs of the cluster to their end, for Python calls that wait for them. A *backfill* is the job that
-//! computes added features, and scores the rows that were loaded as history.
+//! computes added features, and scores the rows that were loaded as *history*: old rows, which are stored
+//! first and get their features and scores later.
 
 use std::time::Duration;
 
@@ -10,8 +11,9 @@ use embergrid_client::{
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Starts the job, or joins the one that is running, and waits for it. If it has refused rows, returns their
-/// number and the first reason.
+/// Starts a backfill, or joins the one that is running, and waits for it. With `recompute`, the job also
+/// replaces the features that rows already have. If it has refused rows, returns their number and the first
+/// reason.
 pub(crate) async fn run(client: &Client, map: &Map, recompute: bool) -> Result<Option<(u64, String)>> {
     let started = if recompute { map.start_recompute().await? } else { map.start_backfill().await? };
     let job = wait(client, started).await?;

@@ -18,7 +18,7 @@ use crate::{
     value,
 };
 
-/// The keys of a frame.
+/// The keys of a frame. A key is a payload with an optional affinity, a value that selects its partition.
 #[derive(FromPyObject)]
 #[pyo3(from_item_all)]
 pub(crate) struct Keys {
@@ -39,10 +39,13 @@ impl Keys {
 #[pyo3(from_item_all)]
 pub(crate) struct LoadArguments {
     update: bool,
+    /// Whether the rows are history; `None` leaves the choice to the loader.
     history: Option<bool>,
     label_delay: Option<String>,
     skip_errors: Option<bool>,
+    /// Whether to run the backfill after a load of history, and wait for it.
     replay: bool,
+    /// Whether the result also names the model version behind each score.
     lineage: bool,
 }
 
@@ -68,8 +71,11 @@ pub(crate) struct LoadedFrame {
     scores: Scores,
     /// The refused rows, each with the class and the text of its error.
     refusals: Vec<(usize, &'static str, String)>,
+    /// The rows that came too late to get rolling features.
     late: Vec<usize>,
+    /// The updates that found no row.
     absent: Vec<usize>,
+    /// The updates whose key, given without an affinity, matches several rows.
     ambiguous: Vec<usize>,
     /// Whether the rows still await their replay.
     is_pending: bool,
@@ -120,6 +126,7 @@ pub(crate) async fn load(
     let mut frame = LoadedFrame::new(&loaded);
     let puts = Vec::from_iter(loaded.results.into_iter().map(|result| result?.applied()));
     if options.replay && loaded.report.is_ready_for_replay() {
+        // A job takes no idempotency key. `false` asks for a plain backfill, without recomputing.
         frame.unreplayed = backfill::run(&client, &map.without_idempotency_key(), false).await?;
         let rows = read_back(&map, schema, &keys, &packer, &puts).await?;
         frame.scores = Scores::of_rows(&map.description(), &rows, options.lineage)?;
@@ -130,7 +137,8 @@ pub(crate) async fn load(
     Ok(frame)
 }
 
-/// Reads the stored rows of a frame for their scores, in its order. A map without bindings has none.
+/// Reads back the stored rows of a frame, in its order, for their scores. It reads nothing if no model scores
+/// the map.
 async fn read_back(
     map: &Map,
     schema: &Schema,

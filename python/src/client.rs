@@ -24,14 +24,16 @@ use crate::{
     token::SuppliedToken,
 };
 
-/// `embergrid._settings.Settings`
+/// The connection settings, read from Python's `embergrid._settings.Settings`.
 #[derive(FromPyObject)]
 pub(crate) struct Settings {
     addresses: Vec<String>,
     timeout: Duration,
     token: Option<String>,
     token_file: Option<PathBuf>,
+    /// The trusted CA certificates in PEM, or `system`. Without it, TLS is off.
     ca: Option<String>,
+    /// The client's certificate and private key, for mutual TLS.
     identity: Option<(String, String)>,
 }
 
@@ -49,6 +51,7 @@ impl Settings {
     }
 }
 
+/// Creates a client. With `lazy`, it connects only when it is first used.
 #[pyfunction]
 pub(crate) fn connect(settings: Settings, supplied: Option<&SuppliedToken>, lazy: bool) -> Call {
     let supplied = supplied.map(SuppliedToken::source);
@@ -137,7 +140,8 @@ impl Client {
         })
     }
 
-    /// Deletes the map's bindings too.
+    /// Drops a map. It first deletes the map's bindings (each ties a model to the map), which would block
+    /// that.
     fn drop_map(&self, name: String) -> Call {
         let client = self.0.clone();
         Call::new(async move {
@@ -167,8 +171,9 @@ impl Client {
         Call::new(async move { client.model(&name).await.map(ModelInfo::from) })
     }
 
-    /// `reference` is a path among the files, and whether its rows are optional. Gives the sentence about
-    /// drift, or an empty one.
+    /// Deploys a model. `reference` names the file with the reference rows for drift reports, and says
+    /// whether the deployment goes on if they are unfit. Gives the node's remark about drift reports, or an
+    /// empty text.
     fn deploy(
         &self,
         name: String,

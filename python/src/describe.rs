@@ -1,5 +1,6 @@
-//! The views of maps, models and bindings that the package needs to encode rows and to name scores. In Python
-//! they are dicts.
+//! The views of maps, models and bindings that the Python package needs to encode rows and to name scores. A
+//! *binding* ties a model to a map, and stores the model's outputs in score columns. In Python the views are
+//! dicts.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -99,7 +100,7 @@ pub(crate) struct ModelInfo {
 
 #[derive(IntoPyObject)]
 struct VersionInfo {
-    /// Type and features.
+    /// For each input of the model, its type and the names of its features.
     inputs: Vec<(String, Vec<String>)>,
     outputs: Vec<OutputInfo>,
 }
@@ -117,7 +118,7 @@ struct OutputInfo {
     words: Vec<String>,
     /// For each label, the text that the grid reports for a column that is bound to it.
     selectors: Vec<String>,
-    /// Elements per row: one fewer than labels if the first class has none.
+    /// The number of elements per row. It is one fewer than the labels if the first class has no element.
     width: usize,
 }
 

@@ -15,8 +15,8 @@ pub(crate) fn column_kind(name: String, kinds: Vec<String>) -> PyResult<Option<S
     }
 }
 
-/// The type of a column with values of the types `kinds` that a model reads as `input`. `integers` has at
-/// least its integer of the largest magnitude, if it has any.
+/// The type of a column whose values have the types `kinds`, and that a model reads as the type `input`. If
+/// the column has integers, `integers` must include the one of the largest magnitude.
 #[pyfunction]
 pub(crate) fn feature_kind(kinds: Vec<String>, integers: Vec<i64>, input: String) -> PyResult<String> {
     let mut observed = observe(&kinds).map_err(exception)?;

@@ -42,7 +42,8 @@ mod _native {
     };
 }
 
-/// The Python exception of an error's class. Only for threads that Python has called.
+/// Converts an error to the Python exception for its class. It attaches to the interpreter, so only threads
+/// that came from Python may call it.
 fn exception(error: Error) -> PyErr {
     Python::attach(|py| {
         let detail = error.detail.map(|detail| Json::of(&detail).to_string());

@@ -87,7 +87,8 @@ impl Map {
         Call::new(async move { Ok(by_key(map.put_all_raw(entries).await?, PyPut)) })
     }
 
-    /// Stores each row if its key has this version, or with `None` no row.
+    /// Stores each row on the condition that the stored one has the given version or, with `None`, that there
+    /// is none.
     fn compare_and_set_all(
         &self,
         py: Python<'_>,
@@ -119,6 +120,8 @@ impl Map {
         Ok(Call::new(async move { map.predict_raw(key.0, row).await.map(PyRow) }))
     }
 
+    /// Reads the rolling features (aggregates over past events) of the entity `value`, such as one card.
+    /// `entity` selects another kind of entity than the map's own, such as `merchant`.
     fn get_features(&self, value: String, entity: Option<String>, at_ms: Option<i64>) -> Call {
         let map = self.map.clone();
         let at = at_ms.map(Timestamp);
@@ -130,6 +133,7 @@ impl Map {
         })
     }
 
+    /// Drops what rolling features keep of an entity. The arguments are as for `get_features`.
     fn forget(&self, value: String, entity: Option<String>) -> Call {
         let map = self.map.clone();
         Call::new(async move {
@@ -257,7 +261,8 @@ impl Map {
                 _ => map.query(predicate, limit).await?.all().await?,
             };
 
-            // A binding that has scored none of the rows may be missing from the cached description.
+            // The table has lineage columns for each binding, which ties a model to the map. One that has
+            // scored none of the rows may be missing from the cached description.
             let known = map.description();
             let mut unscored = rows.iter().flat_map(|(_, row)| &row.unscored);
             let is_known = unscored
@@ -352,7 +357,8 @@ fn same_key(key: &Key, repeated: Scalar<'_>) -> Result<()> {
 }
 
 /// Turns the result of a query into the columns of a data frame: the key; the map's columns, or `__value` for
-/// a plain map; `__affinity`, if a key has an affinity that is not a column; and the lineage of the scores.
+/// a plain map; `__affinity`, if a key has an affinity (the value that selects its partition) that is not a
+/// column; and the lineage of the scores, which names the model version behind them.
 fn table(map: &Description, rows: &[(Key, Row)]) -> Result<Vec<OutputColumn>> {
     let keys = || rows.iter().map(|(key, _)| key);
     let provenances: Vec<_> = rows.iter().map(|(_, row)| Provenance::of_row(row)).collect();

@@ -11,7 +11,7 @@ use crate::{
     value::{Value, refusal},
 };
 
-/// A text with the values that its parameters had when it was made.
+/// A SQL text with the values of its parameters, which are copied from Python when it is created.
 #[pyclass(frozen)]
 pub(crate) struct Sql(embergrid_client::Sql);
 
@@ -29,7 +29,7 @@ impl Sql {
     }
 }
 
-/// The parameters of an administrative call.
+/// Encodes SQL parameters as JSON, for an administrative call.
 #[pyfunction]
 pub(crate) fn parameters_json(py: Python<'_>, parameters: &Bound<'_, PyDict>) -> PyResult<String> {
     Ok(Json::of(&read(parameters, py.None().bind(py))?).to_string())

@@ -83,15 +83,17 @@ impl Runtime {
 
 #[pymethods]
 impl Runtime {
-    /// Callers of `wait` do their own I/O, which saves two thread switches per call. A thread keeps the
-    /// connections alive between calls, and does all I/O while started calls run: those of gevent's
-    /// greenlets.
+    /// Creates the runtime for blocking callers. Callers of `wait` do their own I/O, which saves two thread
+    /// switches per call. A thread keeps the connections alive between calls. It also does all I/O while
+    /// calls from `start` are running, which is how gevent's greenlets make their calls.
     #[staticmethod]
     fn blocking() -> PyResult<Self> {
         Runtime::driven_by(|runtime, started| {
             loop {
                 thread::park_timeout(TICK);
                 runtime.block_on(async {
+                    // The short sleep lets the tasks of the connections run. The count is above 1 while a
+                    // started call is running, since the runtime holds one reference itself.
                     sleep(Duration::from_millis(1)).await;
                     while started.strong_count() > 1 {
                         sleep(TICK).await;
@@ -101,7 +103,7 @@ impl Runtime {
         })
     }
 
-    /// For `start`. A thread does all I/O.
+    /// Creates the runtime for event loops, which use `start`. A thread does all I/O.
     #[staticmethod]
     fn background() -> PyResult<Self> {
         Runtime::driven_by(|runtime, _| runtime.block_on(std::future::pending()))

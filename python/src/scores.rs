@@ -1,5 +1,5 @@
 //! The scores (model outputs) of a bulk load, as the columns of a data frame. They come from the replies to
-//! the puts or, for rows that a backfill has scored afterwards, from the stored rows.
+//! the puts or, for rows that a backfill job has scored afterwards, from the stored rows.
 
 use embergrid_client::{Description, Put, Result, Row, RowRef, Scalar};
 use pyo3::prelude::*;
@@ -12,7 +12,7 @@ use crate::{
 /// The scores of a frame, with nulls for the rows that were refused.
 #[derive(Default, IntoPyObject)]
 pub(crate) struct Scores {
-    /// The score columns, followed by their lineage if it was requested.
+    /// The score columns. If requested, their lineage follows: the model version, or the reason for a null.
     columns: Vec<OutputColumn>,
     /// The number of rows that were stored without a score, and the position and the reason of the first.
     nulls: Option<(usize, usize, String)>,

@@ -24,7 +24,7 @@ pub(crate) struct Statement(pub(crate) embergrid_client::Statement);
 
 #[pymethods]
 impl Statement {
-    /// Each lookup is `(name, map, key)`.
+    /// Each lookup is `(name, map, key)`: the node reads that row, and its columns become further parameters.
     #[new]
     fn new(sql: &Sql, lookups: Vec<(String, String, Bound<'_, PyAny>)>) -> PyResult<Self> {
         let mut statement = embergrid_client::Statement::from(sql.to_sdk());

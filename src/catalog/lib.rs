@@ -1,4 +1,4 @@
-//! PURE: the cluster's metadata, as a replicated state machine.
+//! PURE (no I/O, no clock): the cluster's metadata, as a replicated state machine.
 //!
 //! The [`Catalog`] holds what all nodes must agree on: which nodes are members, where each partition is
 //! placed, and which maps, models and other resources exist. It holds no rows.

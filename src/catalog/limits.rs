@@ -36,7 +36,7 @@ pub const MAX_PORTS: usize = 256;
 /// The most aliases of a model or a processor.
 pub const MAX_ALIASES: usize = 64;
 
-// Bindings
+// Bindings, which tie a model to a map, and their revisions (numbered definitions)
 
 /// The most bindings of one map, all of which run at every write.
 pub const MAX_BINDINGS_OF_A_MAP: usize = 16;

@@ -63,13 +63,13 @@ pub struct Catalog {
     pub format: Format,
     /// The restore that is open.
     pub restoring: Option<Arc<Restoring>>,
-    /// The next map id when a restore was aborted. No client has opened a map with a lower one.
+    /// The next map id at the time when a restore was aborted. No client has opened a map with a lower id.
     pub(super) aborted_below: Option<MapId>,
     /// Whether an operator has forced a new cluster from one node's log, and that node has not started since.
     pub(super) is_forced: bool,
-    /// The version at which partition time was last reset.
+    /// The version at which an operator last set back the time that the partitions' entries carry.
     pub time_reset: CatalogVersion,
-    /// The progress of purges.
+    /// The progress of purges, which delete erased rows from logs and snapshots.
     pub purge: Arc<Purge>,
     /// The planned restart that the cluster waits for.
     pub restart: Option<Restart>,
@@ -84,7 +84,7 @@ pub struct Catalog {
     pub(super) providers: BTreeMap<String, Arc<Provider>>,
     /// The users who have created or changed each connector. It is not backed up.
     pub(super) connector_authors: BTreeSet<(UserId, ConnectorId)>,
-    /// The active CA, and the announced one.
+    /// The active certificate authority, and the one that is announced to follow it.
     pub(super) authorities: Vec<Arc<Authority>>,
     pub(super) next: Next,
 }
@@ -95,6 +95,7 @@ pub(super) struct Next {
     pub(super) map: u32,
     pub(super) schema: u32,
     pub(super) binding: u32,
+    /// Identifies one addition of a replica to a partition.
     pub(super) join: u64,
     pub(super) session: u64,
     pub(super) job: u32,
@@ -136,8 +137,8 @@ impl Catalog {
         self.members.get(&node)
     }
 
-    /// The next session id: all lower ids were granted, from 1. The catalog does not know which sessions
-    /// have ended.
+    /// The next id for a client session: all lower ids, from 1, were handed out. The catalog does not know
+    /// which sessions have ended.
     pub fn next_session(&self) -> SessionId {
         SessionId(self.next.session)
     }
@@ -217,7 +218,7 @@ impl Catalog {
         latest.ok_or_else(|| Error::not_found(format!("all versions of the model `{text}` were removed")))
     }
 
-    /// The bindings, by name.
+    /// The bindings, which tie models to maps, by name.
     pub fn bindings(&self) -> Values<'_, String, Arc<Binding>> {
         self.stored.bindings.values()
     }

@@ -1,4 +1,4 @@
-//! `embergrid completions`
+//! `embergrid completions`: prints a shell's completion script, generated from clap's command tree.
 
 use clap::{Args, CommandFactory};
 use clap_complete::Shell;

@@ -28,7 +28,8 @@ pub(super) struct Comparison {
     labels: Vec<String>,
     /// The index of the output that holds the predicted class.
     class: Option<usize>,
-    /// The numeric comparison, with the index for each column; `None` if the columns do not fit the output.
+    /// The numeric comparison, with the index of the element that each column is compared with; `None` if the
+    /// columns do not fit the output.
     as_numbers: Option<(Vec<usize>, Report)>,
     /// The class comparison; `None` once a cell was not a valid class.
     as_classes: Option<Report>,
@@ -156,6 +157,8 @@ impl Comparison {
 
     /// Fails if the columns are neither the model's numbers nor its classes, or there were no rows.
     pub(super) fn finish(self) -> Result<Report> {
+        // A column of 0 and 1 fits both readings. The numbers count if they all agree, or if the column holds
+        // no classes.
         let report = match (self.as_numbers, self.as_classes) {
             (Some((_, numbers)), classes) if numbers.different == 0 || classes.is_none() => numbers,
             (_, Some(classes)) => classes,

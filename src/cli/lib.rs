@@ -162,7 +162,8 @@ impl Cli {
     /// Runs the command, prints any error, and returns the exit code.
     pub fn run(self) -> ExitCode {
         let output = Output::new(self.global.json);
-        // A node logs these warnings, and with `--json` stderr has only the error.
+        // A node logs these warnings itself. With `--json` they are left out, because stderr must hold only
+        // the error.
         if !output.json() && !matches!(self.command, Command::Node(_)) {
             for warning in config::unread_variables(std::env::vars_os()) {
                 output.note(format_args!("warning: {warning}"));

@@ -10,8 +10,9 @@ use tracing_subscriber::{
 
 use crate::config::{LogFormat, TelemetrySection};
 
-/// A writer to stderr that escapes characters that reorder text. `tracing_subscriber` already escapes control
-/// characters in fields, and its own ones must pass to colour the lines.
+/// A writer to stderr that escapes the characters that reorder text, such as bidirectional overrides. It lets
+/// control characters pass: `tracing_subscriber` already escapes those in fields, and uses its own to colour
+/// the lines.
 struct Visible(io::Stderr);
 
 impl Write for Visible {

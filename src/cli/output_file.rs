@@ -43,7 +43,8 @@ impl OutputFile {
         builder.prefix(".embergrid-").suffix(".partial");
         #[cfg(unix)]
         if !exists {
-            // The umask applies. The replacement of a file is private until it gets that file's permissions.
+            // A new file gets the usual permissions, less the umask. The replacement of an existing file
+            // stays private until it gets that file's permissions.
             builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o666));
         }
 

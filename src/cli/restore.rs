@@ -38,6 +38,7 @@ pub(super) struct Restore {
 impl Restore {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let client = env.connect().await?;
+        // Clap accepts a missing location only with `--abort`.
         let Some(location) = self.location else {
             client.call(embergrid_api::admin::AbortRestore {}).await?;
             let text = "the restore was aborted, and its maps were dropped";
@@ -64,6 +65,7 @@ impl Restore {
                 users.join(", ")
             );
         }
+        // A binding ties a model to a map. Its candidate is a new revision that was on trial at the backup.
         for (binding, stage) in &candidates {
             text += &format!(
                 "\nthe candidate of the binding {binding} goes on as a {stage}; \

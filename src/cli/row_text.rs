@@ -70,7 +70,8 @@ pub(super) fn json(value: &impl Serialize) -> String {
     serde_json::to_string(value).unwrap_or_default()
 }
 
-/// Tells the user about features that a written row lacks.
+/// Tells the user about features that a written row lacks: rolling features (aggregates over earlier events),
+/// or sections of its context (values read from other entities or maps).
 pub(super) fn note_gaps(output: Output, put: &Put) {
     if put.too_late {
         output.note("the row is too late to get rolling features, and is stored with nulls for them");

@@ -29,6 +29,7 @@ impl Running {
         exposure: Exposure,
     ) -> Result<Self> {
         let options = runtime::Options { connectors: connectors.support(), ..options };
+        // While the node starts, the server already answers health checks.
         let node = server.until_started(options.waiting.subscribe(), Node::start(options)).await?;
         let grid = node.grid();
 

@@ -1,7 +1,8 @@
 //! `embergrid subscribe`: prints a snapshot of a map's matching rows, and then their changes.
 //!
 //! An event is either the change of a row or a marker, which has no key and reports on the subscription
-//! itself. A token is a position in the stream, from which `--from` resumes.
+//! itself. A token is a position in the stream, from which `--from` resumes. An overrun means that the
+//! subscriber has fallen so far behind that changes were lost.
 
 use std::time::Duration;
 

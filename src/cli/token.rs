@@ -12,8 +12,8 @@ const GIVEN: &str = "EMBERGRID_ADMIN_TOKEN_FILE";
 
 /// The token in `EMBERGRID_TOKEN`, and the file that `EMBERGRID_TOKEN_FILE` names.
 ///
-/// A container sets that variable to the path where its node would write a token, `admin.token`, and the node
-/// writes none if the operator supplied one. The operator's file is used in that case.
+/// A container sets `EMBERGRID_TOKEN_FILE` to `admin.token`, where its node would write a generated token. If
+/// the operator has supplied a token, the node writes no such file, and the operator's file is used instead.
 pub(super) fn find(
     variable: impl Fn(&str) -> Option<OsString>,
 ) -> Result<(Option<AccessToken>, Option<PathBuf>)> {

@@ -138,7 +138,8 @@ impl Options {
     }
 }
 
-/// A missing or empty file is no error: a cluster without users needs no token, and its node writes none.
+/// Reads a token file. A missing or empty file is no error: a cluster without users needs no token, and its
+/// node writes none.
 fn read_token(file: &Path) -> Result<Option<AccessToken>> {
     let token = match fs::read_to_string(file) {
         Ok(text) if text.trim().is_empty() => Ok(None),

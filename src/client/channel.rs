@@ -22,8 +22,8 @@ const PING_TIMEOUT: Duration = Duration::from_secs(3);
 /// The longest frame of replies. It is above the limit, because a node ends a frame only after the reply that
 /// exceeds it.
 const REPLY_FRAME_BYTES: usize = 2 * MAX_FRAME_BYTES;
-/// The longest reply to an administrative call. A revision log may have 16 MiB, beside the revisions that are
-/// in use.
+/// The longest reply to an administrative call. A binding's revision log, the record of its past definitions,
+/// may take 16 MiB in addition to the revisions that are in use.
 const ADMIN_REPLY_BYTES: usize = 32 << 20;
 
 /// A connection to a node. Every call over it carries the client's access token.

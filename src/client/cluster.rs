@@ -44,7 +44,9 @@ struct Inner {
     /// themselves.
     connected: OnceCell<()>,
     is_closed: watch::Sender<bool>,
+    /// Limits the rows in flight of those bulk writes whose order the nodes must keep.
     ordered_rows: OrderedRows,
+    /// The SQL statements that needed a stream of their own lately.
     declined: Declined,
 }
 
@@ -68,7 +70,8 @@ impl Client {
     ///
     /// # Examples
     /// ```no_run
-    /// # async fn example(ca_pem: &str, token: embergrid_client::AccessToken) -> embergrid_client::Result<()> {
+    /// # async fn example(ca_pem: &str, token: embergrid_client::AccessToken)
+    /// # -> embergrid_client::Result<()> {
     /// use embergrid_client::{Client, Options, Tls};
     ///
     /// let client = Client::with_options(Options {
@@ -178,7 +181,7 @@ impl Client {
         }))
     }
 
-    /// One attempt at the first connections, unless they are made.
+    /// Makes one attempt to open the first connections, unless they are open already.
     fn try_connect(&self) -> BoxFuture<'_, Result<&()>> {
         let Inner { unary, connections, options, connected, .. } = &*self.inner;
         Box::pin(connected.get_or_try_init(move || async move {

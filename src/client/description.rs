@@ -1,6 +1,10 @@
 //! The description of a map: what the client must know to encode its rows and to decode answers. That is
 //! mainly the schema and the *bindings*, which say which model scores the rows into which columns. A map
 //! handle caches the description, and fetches it again when an answer refers to something newer.
+//!
+//! Bulk loads need more of it. A map's *context* is the values that a write reads from elsewhere: other maps,
+//! or *windows* (aggregates over recent events) of other entities, such as a merchant. Old rows that are
+//! loaded as *history* get their context later, from a *backfill* job.
 
 use std::{sync::Arc, time::Duration};
 
@@ -34,7 +38,7 @@ pub struct Description {
     pub event_time: Option<usize>,
     /// The allowed lateness of its events, if it has rolling features.
     pub lateness: Option<Duration>,
-    /// The label columns.
+    /// The label columns, whose values become known only after a row was scored.
     pub labels: Vec<String>,
     /// Whether writes read windows of other entities, or other maps. Only then does history need a backfill.
     pub has_context: bool,

@@ -117,8 +117,8 @@ impl<'a> OpEncoder<'a> {
         OpEncoder { map, idempotency_key, overhead_bytes, block: BytesMut::new(), block_bytes: 0 }
     }
 
-    /// Encodes one more operation. Its [occurrence](super::occurrences) is asked for only with an idempotency
-    /// key.
+    /// Encodes one more operation. `occurrence` gives the [number of earlier writes](super::occurrences) to
+    /// the row, and is called only if there is an idempotency key.
     pub(super) fn encode(&mut self, key: &[u8], verb: &Verb, occurrence: impl FnOnce() -> u32) -> EncodedOp {
         let bytes = self.overhead_bytes + key.len() + verb.encoded_len();
         if self.block.capacity() < bytes {

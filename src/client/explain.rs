@@ -10,8 +10,9 @@ use super::{Client, IntoKey, Map, channel, predict::fitting};
 use crate::wire::{schema_chain, v1};
 
 impl Map {
-    /// Explains a score of a stored row, with the revision of the binding that computed it. `column` may be
-    /// left out if the map has only one score that is a float. It requires the grant `read`.
+    /// Explains a score of a stored row, with the revision of the binding (which ties a model to the map)
+    /// that computed it. `column` may be left out if the map has only one score that is a float. It requires
+    /// the grant `read`.
     ///
     /// # Errors
     /// `not_found` if the row or its score is absent, or if that revision or its model version is gone.
@@ -39,8 +40,8 @@ impl Client {
     /// [`Client::predict`].
     ///
     /// `score` is named as in a binding, such as `probabilities.fraud`. The default is the model's only
-    /// score; with two classes, the probability of the positive one. Of two texts, that is the one that the
-    /// model is named like.
+    /// score; with two classes, the probability of the positive one. If both classes are texts, the positive
+    /// one is the one that matches the model's name.
     pub async fn explain(
         &self,
         model: &str,

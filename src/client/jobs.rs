@@ -12,12 +12,13 @@ use super::{Client, Map, Sql};
 
 impl Client {
     /// Starts a job that scores the stored rows of a map with a binding: those that satisfy the condition, or
-    /// all. The scores behind decisions stay.
+    /// all. A score on which a stored decision is based is not replaced.
     ///
     /// # Examples
     /// ```no_run
     /// # async fn example(client: embergrid_client::Client) -> embergrid_client::Result<()> {
-    /// let mut job = client.start_job("payments", "fraud", embergrid_client::Sql::new("fraud IS NULL")).await?;
+    /// let mut job =
+    ///     client.start_job("payments", "fraud", embergrid_client::Sql::new("fraud IS NULL")).await?;
     /// while !job.state.is_over() {
     ///     tokio::time::sleep(std::time::Duration::from_secs(1)).await;
     ///     job = client.job(job.job).await?;
@@ -56,9 +57,10 @@ impl Map {
         self.request_backfill(false).await
     }
 
-    /// Starts a backfill that also replaces the windows of all rows, served ones included, with those of a
-    /// replay of the map's rows in the order of their event times. Lookups, scores, live window states, and
-    /// values whose windows reach back to an expired row stay.
+    /// Starts a backfill that also computes the windows (aggregates over earlier events) of all rows again,
+    /// by replaying the map's rows in the order of their event times. That includes rows that were served
+    /// live. It does not change values copied from other maps, scores, the window states that live writes
+    /// use, or values whose windows reach back to an expired row.
     ///
     /// # Errors
     /// `invalid` if the map has no windows.

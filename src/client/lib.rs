@@ -25,7 +25,8 @@
 //!
 //! # Deploying a model
 //!
-//! Bindings that name `churn@champion` switch to the new version, without a restart.
+//! A *binding* has a model score each row that is written to a map. Bindings that name `churn@champion`
+//! switch to the new version, without a restart.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {

@@ -58,8 +58,9 @@ impl Map {
     /// own retries need no key.
     ///
     /// The key names one call's writes to each row. For five minutes, a repeat by the same user gets the
-    /// first answers and changes nothing; another write to that row is `invalid`. So is a key that is not 1
-    /// to 255 visible ASCII characters, a job, and [forgetting](Self::forget).
+    /// first answers and changes nothing; a different write to that row under the same key is `invalid`. The
+    /// key must be 1 to 255 visible ASCII characters. Starting a job and [forgetting](Self::forget) are
+    /// `invalid` with a key.
     ///
     /// # Examples
     /// ```no_run
@@ -142,7 +143,8 @@ impl Map {
         Ok(row::read_json(self.description().require_schema()?, None, &text, |_, _| false)?.into())
     }
 
-    /// An encoder, and the schema if keys take their affinity from the rows.
+    /// An encoder, and the schema if keys take their affinity (which selects the partition) from a column of
+    /// the row.
     fn encoder(&self) -> (OpEncoder<'_>, Option<Arc<Schema>>) {
         let description = self.inner.description.read();
         let schema = description.schema.as_ref().filter(|schema| schema.affinity().is_some());
@@ -210,6 +212,7 @@ impl Map {
         let mut backoff = RETRY;
         while started.elapsed() < self.client().options().timeout {
             let fresh = self.adopt(self.client().describe_for_answer(&present.name).await?)?;
+            // Bindings are not awaited: one that was deleted would never appear.
             if required.has_schema(&fresh) {
                 return Ok(fresh);
             }

@@ -9,7 +9,9 @@ use embergrid_base::row::{Parameter, Parameters};
 /// ```
 /// use embergrid_client::Sql;
 ///
-/// let condition = Sql::new("amount > :min AND country IN (:countries)").bind("min", 100).bind("countries", ["DE", "FR"]);
+/// let condition = Sql::new("amount > :min AND country IN (:countries)")
+///     .bind("min", 100)
+///     .bind("countries", ["DE", "FR"]);
 /// ```
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Sql {

@@ -47,8 +47,8 @@ pub enum Values {
 }
 
 impl Client {
-    /// Scores packed rows of `schema` as a binding would, and stores nothing. Each feature is read from the
-    /// column of its name. It requires the grant `predict:MODEL`.
+    /// Scores packed rows of `schema` as writes to a map would be scored, and stores nothing. Each feature is
+    /// read from the column of its name. It requires the grant `predict:MODEL`.
     ///
     /// `model` is `name@alias`, `name@1`, or `name` for the highest version. Any number of rows may be given:
     /// they are sent in parts, all to the version that answered first. A row that cannot be scored fails the

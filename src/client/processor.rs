@@ -44,11 +44,13 @@ impl Invocation {
 /// The options of a job that updates stored rows.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct UpdateJobOptions {
-    /// Decides a row again if the update changes one of its inputs. Otherwise it keeps its decision, with the
-    /// scores and the context behind it. Only for state maps.
+    /// Runs the decision rules on a row again if the update changes one of their inputs. Otherwise the row
+    /// keeps its decision, with the scores and the context behind it. Only for state maps, whose rows every
+    /// write replaces.
     pub decide_again: bool,
     /// Corrects events: the update may change their fixed columns. They keep their features, scores and
-    /// decisions. If the job reports `uncounted_rows`, start a rebuild afterwards. Only for event maps.
+    /// decisions. If the job reports `uncounted_rows`, start a rebuild afterwards. Only for event maps, whose
+    /// rows the first write fixes.
     pub correct: bool,
 }
 
@@ -80,11 +82,10 @@ impl Invoked {
 
 impl Map {
     /// Runs a processor on one key, atomically and at most once, also if the request has to be sent again.
-    ///
-    /// # Errors
-    /// `invalid` if the processor refuses the call, traps or exceeds a limit; `not_found` if it is not
-    /// deployed, or a model that it asks, or if that model needs other features or lacks the output. The row
-    /// is then unchanged.
+    /// `invalid` if the processor refuses the call, traps or exceeds a limit. `not_found` if the processor or
+    /// a model that it calls is not deployed, or if that model needs other features or lacks the output. The
+    /// row is then unchanged. deployed, or a model that it asks, or if that model needs other features or
+    /// lacks the output. The row is then unchanged.
     ///
     /// # Examples
     /// ```no_run

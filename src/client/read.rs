@@ -36,7 +36,8 @@ impl Map {
         self.get_raw(key).await?.map(|row| row.decode()).transpose()
     }
 
-    /// Reads a row, or a plain map's bytes, with version and lineage; `None` if there is none.
+    /// Reads a row, or a plain map's bytes, with its version and the provenance of its scores; `None` if
+    /// there is none.
     pub async fn get_raw(&self, key: impl IntoKey) -> Result<Option<Row>> {
         let stored = stored(self.call(key, ROW).await?)?;
         self.optional_row(stored).await
@@ -74,8 +75,8 @@ impl Map {
         self.count(None).await
     }
 
-    /// Counts the rows that have no score of a binding: they were stored before it, refused, or scored by a
-    /// former definition.
+    /// Counts the rows that have no score of a binding, which ties a model to the map: they were stored
+    /// before it, refused, or scored by a former definition.
     pub async fn unscored(&self, binding: &str) -> Result<u64> {
         self.count(Some(binding.to_owned())).await
     }
@@ -97,7 +98,8 @@ impl Map {
     /// # async fn example(customers: embergrid_client::Map) -> embergrid_client::Result<()> {
     /// use embergrid_client::Sql;
     ///
-    /// let at_risk = Sql::new("churn > :risk AND tenure_months < :months").bind("risk", 0.8).bind("months", 12);
+    /// let at_risk =
+    ///     Sql::new("churn > :risk AND tenure_months < :months").bind("risk", 0.8).bind("months", 12);
     /// let mut rows = customers.query(at_risk, Some(100)).await?;
     /// while let Some((key, row)) = rows.next().await? {
     ///     println!("{key}: {:?}", row.columns()?);

@@ -2,7 +2,8 @@
 //!
 //! A *rolling feature* is an aggregate over the earlier events of an *entity*, such as the number of a card's
 //! payments in the last hour. The grid computes it from the entity's *window state*, a stored summary of
-//! those events. A map's *context* may add the windows of other entities, such as the merchant.
+//! those events. A map's *context* may add the windows of other entities, such as the merchant; each such
+//! read is a *section*.
 
 use std::time::Duration;
 
@@ -18,7 +19,8 @@ impl Map {
     /// The rolling features of an entity as of now: what its next event would get.
     ///
     /// The row has the features and their time. It lacks context and computed columns; its other columns are
-    /// null, and so is `unseen`, which needs an event. An entity without events has counts of 0.
+    /// null, and so is a feature of the kind `unseen`, which needs an event. An entity without events has
+    /// counts of 0.
     ///
     /// # Errors
     /// `invalid` if the map has no rolling features.

@@ -1,5 +1,6 @@
 //! A row as the client has read it: the packed bytes, the schema by which its columns are found by name, and
-//! its *lineage*, which says which model version computed each score.
+//! its *lineage*, which says for each score which model version computed it, and through which *binding* (the
+//! tie of a model to a map).
 
 use std::sync::Arc;
 
@@ -23,7 +24,8 @@ pub struct Row {
     pub lineage: Vec<Lineage>,
     /// The reason for each null score.
     pub unscored: Vec<Unscored>,
-    /// For a row that an update returns, the same as [`Put::ignored`](crate::Put::ignored).
+    /// For a row that an update returns: the columns that kept their stored values, as in
+    /// [`Put::ignored`](crate::Put::ignored).
     pub ignored: Vec<String>,
     value: Bytes,
     schema: Option<Arc<Schema>>,
@@ -98,9 +100,12 @@ impl Row {
         row::from_row(self.columns()?)
     }
 
-    /// Drops the derived columns other than `features`, whose nulls would look like values that were read. A
-    /// column with a value stays: a revived feature changes no schema, so the caller's list may lack it. The
-    /// hidden columns of every event stay too, so that the row of a map without context needs no copy.
+    /// Reduces the answer to a read of rolling features. It drops the derived columns other than `features`,
+    /// whose nulls would look like values that were read.
+    ///
+    /// A column with a value stays: a feature that was removed and added again changes no schema, so the
+    /// caller's list may lack it. The hidden columns that every event has stay too, so that the row need not
+    /// be copied if there is nothing else to drop.
     pub(super) fn retain_features(self, features: &[String]) -> Result<Row> {
         let is_kept = |column: &Column, value: &Scalar<'_>| {
             !column.is_derived

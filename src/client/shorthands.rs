@@ -1,6 +1,6 @@
-//! Shorthands for the usual administrative calls on maps, models and *bindings*, which have a model score
-//! each row that is written to a map. Most of them build a request for [`Client::call`]. The deployment of a
-//! model has a gRPC method of its own, which streams its files.
+//! Shorthands for the usual administrative calls on maps, models and *bindings*. A binding ties a model to a
+//! map, so that each written row is scored. Most shorthands build a request for [`Client::call`]. The
+//! deployment of a model has a gRPC method of its own, which streams its files.
 
 use bytes::Bytes;
 use embergrid_api::{
@@ -134,7 +134,7 @@ impl Client {
     }
 
     /// Removes one version of a model, or with `None` the whole model. Every node frees its memory and its
-    /// file. Returns a sentence if that ends the explanations of stored rows.
+    /// file. Returns a notice if the scores of stored rows can then no longer be explained.
     ///
     /// A conflict while a binding uses it, or an alias names that one version.
     pub async fn remove_model(&self, name: &str, version: Option<u32>) -> Result<Vec<String>> {
@@ -168,7 +168,7 @@ impl Client {
         self.list::<BindingSpec>().await
     }
 
-    /// Deletes a binding. Stored scores are kept. Returns one sentence for each rollback that this ends.
+    /// Deletes a binding. Stored scores are kept. Returns a notice for each rollback that becomes impossible.
     pub async fn delete_binding(&self, name: &str) -> Result<Vec<String>> {
         self.delete(BindingSpec::KIND, name).await
     }

@@ -15,9 +15,10 @@ use crate::wire::{encode_parameters, v1};
 /// ```
 /// use embergrid_client::Sql;
 ///
-/// let similar = Sql::new("SELECT id FROM tickets ORDER BY cosine_distance(embedding, :it_embedding) LIMIT :n")
-///     .bind("n", 10)
-///     .lookup("it", "tickets", 17);
+/// let similar =
+///     Sql::new("SELECT id FROM tickets ORDER BY cosine_distance(embedding, :it_embedding) LIMIT :n")
+///         .bind("n", 10)
+///         .lookup("it", "tickets", 17);
 /// ```
 #[derive(Clone, Debug)]
 pub struct Statement {

@@ -125,7 +125,8 @@ pub struct Subscription {
     ready: VecDeque<(Event, Option<Position>)>,
     /// The position after the last returned event. `None` until the first snapshot is complete.
     token: Option<ResumeToken>,
-    /// The generation of the channel that the stream uses.
+    /// The generation of the client's gRPC channel when the stream was opened. It counts failovers, so that a
+    /// channel that was already replaced is not replaced again.
     generation: u64,
     max_outage: Duration,
     /// The start of the current outage. It outlives a cancelled wait.
@@ -231,8 +232,8 @@ impl Subscription {
         Ok(())
     }
 
-    /// Resumes after the events that were returned. If the last one was in the middle of a batch, the whole
-    /// batch comes again. `None` until the snapshot is complete.
+    /// The token from which a new subscription resumes after the events that were returned. If the last one
+    /// was in the middle of a batch, the whole batch comes again. `None` until the snapshot is complete.
     pub fn token(&self) -> Option<String> {
         self.token.as_ref().map(ResumeToken::to_string)
     }
@@ -286,7 +287,7 @@ impl Subscription {
         }
 
         if self.token.is_none() {
-            // Without a token the subscription starts from the beginning.
+            // Without a token the subscription starts from the beginning. The marker tells the caller so.
             self.ready.push_back((marker(EventKind::Overrun, PartitionId::default(), None), None));
         }
         Ok(())

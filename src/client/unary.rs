@@ -105,7 +105,8 @@ impl Client {
                 return Err(error.into());
             }
             tokio::time::sleep(delay).await;
-            // The refusal of a closed client would deny that this attempt may have taken effect.
+            // Return this error if the client was closed meanwhile. The next attempt would fail as `invalid`,
+            // which hides that this one may have taken effect.
             if self.is_closed() {
                 return Err(error.into());
             }

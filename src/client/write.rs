@@ -1,8 +1,8 @@
 //! The writes of a map: `put` and its conditional variants, `remove`, `set_ttl` and `execute_on_key`.
 //!
 //! Each method builds operations, sends them over the client's session, and decodes the answers. The answer
-//! to a put includes the row's *scores*: the outputs of the models that are bound to the map. Methods that
-//! end in `_raw` take packed bytes; the others pack a serde value by the map's schema.
+//! to a put includes the row's *scores*: the outputs of the models that *bindings* tie to the map. Methods
+//! that end in `_raw` take packed bytes; the others pack a serde value by the map's schema.
 
 use std::{sync::Arc, time::Duration};
 
@@ -44,8 +44,9 @@ pub struct Put {
     pub version: RowVersion,
     /// The previous row, if it was requested.
     pub old: Option<Row>,
-    /// Whether this is a repeat with an idempotency key that lacks the previous row, because that was longer
-    /// than 1 KiB, or was purged.
+    /// Whether `old` is missing because this is the stored answer to a repeat with an idempotency key. Such
+    /// an answer does not keep a previous row that was longer than 1 KiB, or that was purged after an
+    /// erasure.
     pub old_omitted: bool,
     /// The row's scores. A write that changes nothing that a binding reads keeps those of the previous row.
     pub scores: Vec<Score>,
@@ -54,8 +55,8 @@ pub struct Put {
     /// Whether the row came too late to get rolling features: it is stored with nulls for them. An overwrite
     /// reports it again if the map has a `count` or a `sum`.
     pub too_late: bool,
-    /// Whether the event was stored already. It keeps its features, scores and decisions, and is not counted
-    /// again.
+    /// Whether the map holds events, whose first write fixes them, and this one was stored already. It keeps
+    /// its features, scores and decisions, and is not counted again.
     pub overwrote: bool,
     /// Whether the row stopped waiting for an earlier one of its batch, as in a failover: its windows of
     /// other entities may lack that row.
@@ -66,8 +67,9 @@ pub struct Put {
     /// The columns that keep their stored values, because the row's labels outdate or contradict the write.
     /// Empty without the grant `read`.
     pub ignored: Vec<String>,
-    /// Whether a section of the row's context could not be read, so that its columns are null. The column
-    /// `__context` names the sections. A write that keeps the row's context reports it again.
+    /// Whether a section of the row's context (one read from another entity or map) has failed, so that its
+    /// columns are null. The column `__context` names the sections. A write that keeps the row's context
+    /// reports it again.
     pub missed: bool,
     /// The outcomes and rules of the row's decisions, each after the name of its column.
     pub decisions: Vec<(String, String)>,
@@ -160,10 +162,13 @@ impl Map {
     ///
     /// # Examples
     /// ```no_run
-    /// # async fn example(stock: embergrid_client::Map, read: embergrid_client::Row) -> embergrid_client::Result<()> {
+    /// # async fn example(stock: embergrid_client::Map, read: embergrid_client::Row)
+    /// # -> embergrid_client::Result<()> {
     /// use embergrid_client::Condition;
     ///
-    /// stock.set_with("lamp", &serde_json::json!({ "n": 9 }), Condition::Version(read.version).into()).await?;
+    /// stock
+    ///     .set_with("lamp", &serde_json::json!({ "n": 9 }), Condition::Version(read.version).into())
+    ///     .await?;
     /// # Ok(()) }
     /// ```
     pub async fn set_with<T: Serialize + ?Sized>(

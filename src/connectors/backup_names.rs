@@ -10,6 +10,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 /// The name of a backup's directory, such as `20250301T023000.000Z-1a2b3c4d`. Names sort by time. The suffix
 /// is a hash of the owner: the cluster and the schedule.
 pub(crate) fn name(time: Timestamp, cluster: u64, schedule: &str) -> String {
+    // The name keeps 32 bits of the hash, as eight hexadecimal digits.
     let owner = xxh3_64_with_seed(schedule.as_bytes(), cluster) >> 32;
     let second = Timestamp(time.0 - time.0.rem_euclid(1_000)).to_string().replace(['-', ':', 'Z'], "");
     format!("{second}.{:03}Z-{owner:08x}", time.0.rem_euclid(1_000))

@@ -14,10 +14,13 @@ use crate::{Options, decode::FieldWatch};
 /// produce.
 #[derive(Clone)]
 pub(crate) struct Definition<C> {
+    /// The connector as the catalog stores it: a [`Source`] or a [`Sink`].
     pub(crate) entry: Arc<C>,
     pub(crate) connection: Arc<ConnectionSpec>,
+    /// The connector's map, in the compiled form that the node works with.
     pub(crate) map: Arc<MapView>,
     pub(crate) options: Arc<Options>,
+    /// The id of the cluster.
     pub(crate) cluster: u64,
     #[cfg_attr(not(feature = "postgres"), expect(dead_code))]
     pub(crate) partition_count: u16,

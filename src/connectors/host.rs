@@ -55,6 +55,7 @@ impl Connectors {
     }
 }
 
+/// The node's [`ConnectorHost`].
 struct Host {
     shared: Arc<Shared>,
     rates: Mutex<BTreeMap<ConnectorId, Rate>>,
@@ -76,8 +77,8 @@ impl Host {
         })
     }
 
-    /// Updates the parts of each task's status that change with time: its lag, its recent shares and its
-    /// rate.
+    /// Updates the parts of each task's status that change with time: its lag, its rate, and the shares of
+    /// recent records on which warnings depend, such as that of late events.
     fn sample(&self, now_us: u64) {
         let tasks = self.shared.tasks.lock().clone();
         let mut rates = self.rates.lock();

@@ -1,8 +1,8 @@
 //! Sources and sinks: the I/O around the state machines of [`embergrid_core::ingest`].
 //!
 //! A source reads the records of an external system into a map, and a sink writes a map's changes to an
-//! external system. [`Connectors::start`] runs, on threads of their own, the tasks that the catalog places on
-//! this node.
+//! external system. [`Connectors::start`] runs, on threads of their own, the tasks that the catalog (the
+//! cluster's replicated metadata) places on this node.
 //!
 //! | module | subject |
 //! |---|---|

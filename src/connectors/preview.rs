@@ -20,6 +20,8 @@ const MAX_CHARS: usize = 2000;
 /// Returns two lines: one shows the record, and the other what the source would do with it.
 pub(crate) fn lines(map: &Map, item: Item) -> [String; 2] {
     let outcome = match item.decoded {
+        // A record that fails `where` may still update the labels (columns whose values come late) of an
+        // event that is already stored.
         Ok(Some(decoded)) if decoded.is_filtered && decoded.op.row().is_some() => {
             Ok("dropped by `where`; a stored event of its key takes its labels".to_owned())
         }

@@ -5,6 +5,10 @@
 //!
 //! An *assignment* is one placement of the task on this node with one definition. The counters run on across
 //! assignments, whereas errors and warnings concern only the current one.
+//!
+//! Many warnings concern maps whose rows are *events* of an *entity*, such as the payments of a card. An
+//! event is written once, and gets *rolling features*, aggregates over the entity's earlier events. Its
+//! columns are then *fixed*, except for *labels*, whose values become known later.
 
 use std::{
     collections::BTreeMap,
@@ -66,7 +70,9 @@ pub(crate) struct Observed {
     differing_columns: BTreeMap<usize, Warning>,
     /// Puts that met another event at their key, and so were not counted in rolling features.
     pub(crate) overwrites: u64,
+    /// Records that were given up, and stored for a retry.
     pub(crate) dead_letters: u64,
+    /// The times that changes of a partition have left its log before a sink read them.
     pub(crate) overruns: u64,
     pub(crate) lag: Lag,
     /// The bytes of WAL that PostgreSQL keeps for the source's replication slot.
@@ -91,7 +97,7 @@ pub(crate) struct Observed {
     pub(crate) has_too_late_event: bool,
     /// Whether a row that may be new was taken for an expired one.
     pub(crate) has_skipped_row: bool,
-    /// Whether an update that hides its old key or affinity has found no row.
+    /// Whether an update has found no row, and did not carry the old key with which to look for it elsewhere.
     pub(crate) has_untraced_update: bool,
     /// Whether a record has had a time that suggests a wrong unit.
     pub(crate) has_time_in_1970: bool,

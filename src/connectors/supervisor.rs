@@ -122,6 +122,7 @@ enum Role {
         /// The splits that this node reads, for a Kafka source, whose splits are spread over the nodes. It is
         /// empty for other sources, whose one task opens and closes splits as it goes.
         splits: Vec<SplitId>,
+        /// The columns of the map that its models or rules read.
         model_inputs: Vec<usize>,
         /// The generation of each partition, which rises when it may have lost rows. After a recovery, the
         /// restarted task reads the lost records again. After a reset, it fails.
@@ -151,7 +152,8 @@ impl Assignment {
             return Self::new(grid, view, &source.connector, Role::Stopped);
         }
 
-        // No split is assigned during a seek, while the home task is still choosing the offsets to read from.
+        // No split is assigned during a seek, in which the home task chooses the offsets for a source that is
+        // new, reset or told to skip.
         let mut splits = Vec::new();
         if connection.spreads_splits() && source.seek.is_none() {
             let is_here = |split: &SplitId| catalog.split_node(source, *split) == Some(grid.me());
@@ -186,6 +188,7 @@ async fn supervise(grid: Grid, shared: Arc<Shared>) {
     let mut changes = grid.follow();
     loop {
         let catalog = changes.borrow_and_update().clone();
+        // Wait until the node's view, its compiled form of the maps, has caught up with this catalog.
         if grid.adopt(catalog.version).await.is_err() {
             return;
         }
@@ -285,7 +288,8 @@ impl Task {
         Definition::of_source(source, map, &catalog, &self.options).ok()
     }
 
-    /// Restart loop. A permanent failure is recorded in the catalog, which cancels this task.
+    /// Makes attempts for ever, with a backoff between them. A fatal fault is recorded in the catalog, which
+    /// cancels this task.
     async fn keep_running(&self) {
         let connector = &self.assignment.name;
         let mut backoff = RETRY;

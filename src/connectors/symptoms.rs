@@ -53,7 +53,8 @@ pub(crate) fn filtered_changes(source: &SourceDefinition) -> Option<String> {
     if writes_events && filters_changes { Some(WARNING.to_owned()) } else { None }
 }
 
-/// Says what the deletes of a source do, unless they remove their rows.
+/// Says what the deletes of a source do, unless they remove their rows. They may instead set or take back a
+/// *label*, a column whose value becomes known after its row was written.
 pub(crate) fn effect_of_deletes(source: &SourceDefinition) -> Option<String> {
     let spec = &source.entry.spec;
     if !spec.has_deletes() {
@@ -110,7 +111,8 @@ pub(crate) struct RecentShare {
 impl RecentShare {
     /// The number of later records that halve the weight of a record.
     const HALF_LIFE: f64 = 500.0;
-    /// Minimum weighted number of hits for a share to count. Fewer may be chance.
+    /// Minimum weighted number of hits for a share to count. Fewer may be chance. Five recent hits reach it,
+    /// although they have decayed a little.
     const MIN_HITS: f64 = 4.5;
 
     /// Starts a share at these values of the counters, so that it ignores everything counted so far.

@@ -1,4 +1,5 @@
-//! PURE: leadership transfer, which openraft 0.9 lacks (protocol rule 105).
+//! PURE: leadership transfer in the Raft group that replicates the cluster's metadata. openraft 0.9 lacks it
+//! (protocol rule 105).
 //!
 //! A leader that should be replaced, because another voter would be a better one, stops sending, so that its
 //! followers time out and elect another one. The group has no leader meanwhile, so an attempt is limited in
@@ -19,6 +20,7 @@ pub(super) struct Abdication {
 
 impl Abdication {
     pub(super) fn new() -> Self {
+        // The first attempt need not wait.
         Abdication { steps_since_attempt: RETRY_STEPS }
     }
 

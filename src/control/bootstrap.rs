@@ -1,10 +1,11 @@
 //! PURE: chooses the node that bootstraps a cluster.
 //!
-//! Nodes without a cluster that expect `n` members discover each other through their seeds. The node with the
-//! lowest id among those it sees asks the others to promise to join it, and bootstraps the cluster once it
-//! has `n - 1` promises. A node promises to at most one other, and a node that bootstraps has promised to
-//! none. So fewer than `2 n` nodes can never form two clusters, however the network is partitioned. A promise
-//! holds until its recipient reports that the round is over, or has been unreachable for a long time.
+//! Nodes without a cluster that expect `n` members discover each other through their seeds, the configured
+//! addresses of other nodes. The node with the lowest id among those it sees asks the others to promise to
+//! join it, and bootstraps the cluster once it has `n - 1` promises. A node promises to at most one other,
+//! and a node that bootstraps has promised to none. So fewer than `2 n` nodes can never form two clusters,
+//! however the network is partitioned. A promise holds until its recipient reports that the round is over, or
+//! has been unreachable for a long time.
 //!
 //! This file has only the state of one node and its decisions. `founding.rs` sends the messages.
 

@@ -1,4 +1,5 @@
-//! Checksums for the values that the control group stores on disk, so that every read detects a flipped bit.
+//! Checksums for the values that the control group (the Raft group for the cluster's metadata) stores on
+//! disk, so that every read detects a flipped bit.
 //!
 //! A checksum also covers the value's key, so an intact value that is found under another key fails too.
 

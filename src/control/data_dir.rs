@@ -163,6 +163,7 @@ fn has_log(dir: &Path) -> bool {
     fs::metadata(database(dir)).is_ok_and(|file| file.len() > 0)
 }
 
+/// The error for a file that the directory has lost.
 fn missing(file: &Path) -> Error {
     Error::invalid(format!("the file `{}` is missing", file.display())).hint(RESTORE_HINT)
 }
@@ -185,6 +186,7 @@ fn write_node(dir: &Path, node: NodeId, is_new: bool) -> io::Result<()> {
     write_atomically(dir, NODE, text.as_bytes())
 }
 
+/// The checksum of the fields of `node.toml`, in hexadecimal.
 fn sum_of(format: u32, node: &str, is_new: bool) -> String {
     let new = if is_new { " new" } else { "" };
     let sum = checksum(NODE.as_bytes(), format!("{format} {node}{new}").as_bytes());

@@ -1,4 +1,5 @@
-//! The control group's database: the Raft log and a few single values ([`Fact`]), in one file or in memory.
+//! The database of the control group, the Raft group that replicates the cluster's metadata. It has the Raft
+//! log and a few single values ([`Fact`]), in one file or in memory.
 //!
 //! It is a redb database with two tables, which openraft's log storage and state machine share. Every value
 //! is stored with a checksum. The I/O of [`Disk`] is synchronous, so async code runs it through [`blocking`].
@@ -79,11 +80,12 @@ pub(super) enum Fact {
     SnapshotMeta,
     /// The snapshot of the state machine.
     Snapshot,
-    /// The starts of other nodes that this node recorded when it bootstrapped the cluster.
+    /// The random start ids of the other founding nodes, if this node has bootstrapped the cluster.
     Named,
     /// The ids of this node's own starts, which reveal an old copy of the data directory.
     Starts,
-    /// The last purge of erased data for which the file was [rewritten](Disk::rewrite).
+    /// The last purge (the removal of all traces of erased data) for which the file was
+    /// [rewritten](Disk::rewrite).
     Rewritten,
 }
 
@@ -121,8 +123,8 @@ impl Batch {
 
 /// The database, and the lock on its directory.
 pub(super) struct Disk {
-    /// A transaction holds the read lock. `None` after a rewrite that has left it unknown which file a
-    /// restart will find.
+    /// A transaction holds the read lock, and [`Disk::rewrite`] the write lock. `None` if a rewrite has
+    /// failed to sync its rename, so that it is unknown which file a restart will find.
     database: RwLock<Option<Database>>,
     /// Serialises access to the snapshot and its metadata.
     pub(super) snapshot_lock: Mutex<()>,
@@ -334,6 +336,7 @@ impl Disk {
     }
 }
 
+/// Begins a write transaction that commits in two phases.
 fn begin(database: &Database) -> Result<WriteTransaction, redb::Error> {
     let mut transaction = database.begin_write()?;
     transaction.set_two_phase_commit(true);

@@ -1,4 +1,5 @@
-//! The control group's handling of a full disk.
+//! The handling of a full disk by the control group, the Raft group that stores the cluster's metadata (the
+//! catalog) in a redb database.
 //!
 //! redb accepts no writes after one has failed, and openraft then shuts down. If other nodes have the rows,
 //! this node exits too and they take over. A single node would lose all its rows by exiting, although serving

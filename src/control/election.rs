@@ -8,7 +8,8 @@
 //! Raft assumes that a log never loses entries, but a data directory may have been restored from an old copy.
 //! So the log of a restarted node is *unverified* until a leader has confirmed it. If a candidate can win
 //! only with the votes of unverified logs, it first waits for nodes that may have a longer log, and it does
-//! not stand while another node is known to have committed more than it has (protocol rule 47).
+//! not *stand* (start an election) while another node is known to have committed more than it has (protocol
+//! rule 47).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -51,7 +52,8 @@ impl Call for PreVote {
     type Answer = Ballot;
 }
 
-/// A pre-vote response. Learners are asked too, because the candidate's membership may be stale.
+/// A pre-vote response. Learners (members without a vote) are asked too, because the candidate's membership
+/// may be stale.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 struct Ballot {
     /// The responder would vote for the candidate.
@@ -210,6 +212,7 @@ impl Group {
         false
     }
 
+    /// Logs that this node cannot lead, because the node `ahead` has committed entries that it lacks.
     fn log_behind(&self, ahead: NodeId) {
         let catalog = self.catalog();
         let name = catalog.member(ahead).map_or_else(|| ahead.to_string(), |member| member.node.name.clone());

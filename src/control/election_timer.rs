@@ -4,7 +4,8 @@
 //! vote forever. Without pre-vote, a node that cannot win also forces the current leader to step down. So
 //! openraft's timer is disabled. A node that has not heard from a leader for a while first asks whether the
 //! others would vote for it, and starts an election only if a majority would. Each attempt draws a new random
-//! delay. Time is counted in steps, which the loop in `election.rs` drives.
+//! delay. Time is counted in steps, which the loop in `election.rs` drives. The *lease* is the time after
+//! contact with a leader during which a node neither requests nor grants a pre-vote.
 //!
 //! The timer also keeps what that loop needs to guard against a data directory that was restored from an old
 //! copy: whether a leader has confirmed this node's log since its start (it is then *verified*), the last

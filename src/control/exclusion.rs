@@ -1,5 +1,6 @@
 //! Fencing: detects that this process must stop acting as its node (protocol rule 47). Either another process
-//! runs with the same node id, or this node has committed entries that the group's log lacks.
+//! runs with the same node id, or this node has committed entries that the log of the control group (the Raft
+//! group for the cluster's metadata, the catalog) lacks.
 //!
 //! Both happen when a data directory is copied. Each start of a node gets a higher number, its *incarnation*,
 //! so a process that finds a higher one than its own in the catalog has been replaced.
@@ -28,6 +29,7 @@ impl Group {
             let latest = catalog.member(self.me.id).map(|me| me.incarnation);
             incarnation.is_some() && latest > incarnation
         };
+        // Peers may refuse this process, because another one is connected under its node id.
         let refused = async {
             match &self.net {
                 Some(net) => net.refused_as_duplicate().await,
@@ -62,7 +64,8 @@ impl Group {
     }
 }
 
-/// Whether `entry` would overwrite the committed log. Terms never decrease along a log.
+/// Whether `entry` would overwrite a part of the log that ends with `committed`. Terms never decrease along a
+/// log, so an entry of a later term cannot belong at or before that index.
 fn replaces(entry: &LogId, committed: &LogId) -> bool {
     entry.index <= committed.index && entry.leader_id > committed.leader_id
 }

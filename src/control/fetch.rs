@@ -1,8 +1,8 @@
 //! Fetches model files from other nodes.
 //!
-//! The catalog replicates only the digest and the size of a model file. A node that lacks the content asks
-//! the connected nodes of its cluster one after another, reads the file in parts, verifies the digest, and
-//! stores it.
+//! The catalog, the cluster's metadata, replicates only the digest and the size of a model file. A node that
+//! lacks the content asks the connected nodes of its cluster one after another, reads the file in parts,
+//! verifies the digest, and stores it.
 
 use std::{sync::Arc, time::Duration};
 
@@ -52,7 +52,7 @@ pub(super) fn answer(group: &Arc<Group>, net: &Net) {
 }
 
 impl Group {
-    /// Returns a blob that the catalog names.
+    /// Returns the model file with this digest, which the catalog must name.
     pub(super) async fn fetch(&self, digest: Digest) -> Result<Bytes> {
         let catalog = self.catalog();
         let blob = catalog.blobs().find(|(_, blob)| blob.digest == digest);
@@ -85,6 +85,7 @@ impl Group {
         Err(last_error.within(format_args!("the model file {digest} is missing or damaged on this node")))
     }
 
+    /// The connected nodes that belong to this node's cluster.
     fn cluster_peers(&self) -> Vec<NodeId> {
         let cluster = self.cluster();
         self.seen().into_iter().filter(|(_, of)| *of == cluster).map(|(node, _)| node).collect()

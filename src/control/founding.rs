@@ -39,7 +39,8 @@ struct RequestPromise {
     round: u64,
 }
 
-/// A granted promise: the description of the promising node, and the id of its start.
+/// A granted promise: the description of the promising node, and the random id of its present start (one run
+/// of its process).
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Promise {
     node: Node,
@@ -65,6 +66,7 @@ impl Call for IsRoundActive {
 /// Registers the handlers of the bootstrap calls.
 pub(super) fn answer(group: &Arc<Group>, net: &Net) {
     group.answer(net, async |group, from, RequestPromise { round }| {
+        // The cluster id is zero until a node belongs to a cluster.
         if group.cluster() != 0 || !group.bootstrap.lock().promise(from.node, round) {
             return Ok(None);
         }
@@ -82,6 +84,7 @@ impl Group {
         options: &Options,
         search: &mut Search,
     ) -> Result<Option<Started>> {
+        // `expect` is the configured number of nodes that form the cluster together.
         let expected = match options.expect {
             Some(1) => return self.found_alone(options, search).await,
             None if !options.has_seeds => return self.found_alone(options, search).await,
@@ -218,8 +221,8 @@ impl Group {
         Ok(started)
     }
 
-    /// Persists the starts that the bootstrap records for other nodes, in case this node restarts before they
-    /// learn of it.
+    /// Saves the start ids of the nodes that have promised. The bootstrap command records their starts, and
+    /// this node must recognise them when they join, even if it restarts first.
     async fn name(&self, named: BTreeMap<NodeId, u64>) -> Result<()> {
         let kept = named.clone();
         let written =

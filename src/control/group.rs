@@ -59,12 +59,15 @@ pub(super) struct Group {
     pub(super) me: Node,
     /// The replicas that this node has found on its disk.
     pub(super) found: Option<Inventory>,
-    /// A random id of this start, used until the control group assigns an incarnation.
+    /// A random id of this start, used until the control group assigns it an incarnation, the number of the
+    /// start.
     pub(super) start: u64,
+    /// The ids by which the leader recognises an old copy of this node's data directory.
     pub(super) starts: Starts,
     pub(super) raft: Raft,
     pub(super) catalog: watch::Receiver<Arc<Catalog>>,
     pub(super) leadership: watch::Receiver<Leadership>,
+    /// The model files on this node.
     pub(super) blobs: Blobs,
     pub(super) disk: Arc<Disk>,
     pub(super) log: Log,
@@ -74,7 +77,7 @@ pub(super) struct Group {
     /// The id of this process's cluster, set once; zero for none yet.
     pub(super) cluster: Mutex<u64>,
     pub(super) bootstrap: Mutex<Bootstrap>,
-    /// The starts of other nodes that were recorded when this node bootstrapped the cluster.
+    /// The [`start`](Self::start) ids of the other founding nodes, if this node has bootstrapped the cluster.
     pub(super) named: Mutex<BTreeMap<NodeId, u64>>,
     /// Serialises commands that need an admission check.
     pub(super) admitting: tokio::sync::Mutex<()>,

@@ -62,7 +62,7 @@ pub struct Options {
     /// The number of nodes that bootstrap the cluster together. If `None`, a node without seeds bootstraps
     /// alone, and a node with seeds joins the cluster that it finds there.
     pub expect: Option<u32>,
-    /// Whether seeds are configured.
+    /// Whether seeds, the addresses at which to look for other nodes, are configured.
     pub has_seeds: bool,
     /// Receives a sentence about what the start is waiting for.
     pub waiting: watch::Sender<String>,
@@ -122,7 +122,8 @@ pub struct Started {
     pub node: NodeId,
     /// The number of this start.
     pub incarnation: Incarnation,
-    /// Every partition began a new generation, because the rows were only in memory before the restart.
+    /// Every partition began a new generation, which says that its rows were lost: they were only in memory
+    /// before the restart.
     pub new_generation: bool,
 }
 
@@ -203,8 +204,8 @@ impl Control {
         self.started
     }
 
-    /// The last purge of erased data that this node's control database has completed, or the error that holds
-    /// up the next one.
+    /// The last purge (the removal of all traces of erased data) that this node's control database has
+    /// completed, or the error that holds up the next one.
     pub fn purged(&self) -> Result<CatalogVersion> {
         self.purged.borrow().clone()
     }
@@ -243,7 +244,8 @@ impl Control {
 
     /// The voters without which the group would lose its quorum, given the `silent` nodes. Nodes that the
     /// catalog marks as down count as absent too: one that has just exited may not be silent yet. So do nodes
-    /// with a link fault, which may be unable to vote with the rest.
+    /// with a link fault (a broken network path to another live node), which may be unable to vote with the
+    /// rest.
     pub fn needed_voters(&self, silent: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
         let catalog = self.catalog();
         let staying =
@@ -262,7 +264,7 @@ impl Control {
         needed
     }
 
-    /// See [`voters::lacks_voter`].
+    /// See [`voters::lacks_voter`], which this applies to the present voters and catalog.
     pub fn lacks_voter(&self, silent: &BTreeSet<NodeId>) -> bool {
         voters::lacks_voter(&self.group.voter_sets(), &self.catalog(), silent)
     }
@@ -387,6 +389,7 @@ async fn assemble(opened: Opened, options: &Options, net: Option<Net>) -> Result
     let (shown, leadership) = watch::channel(Leadership::default());
     let me = Node {
         id: node,
+        // The default name has the first four hexadecimal digits of the id.
         name: options.name.clone().unwrap_or_else(|| format!("node-{:04x}", node.0 >> 48)),
         zone: options.zone.clone(),
         address: options.address.clone(),
@@ -410,6 +413,8 @@ async fn assemble(opened: Opened, options: &Options, net: Option<Net>) -> Result
         blobs,
         disk,
         log,
+        // A node that already has a cluster has restarted. The random `start` also seeds the timer and the
+        // bootstrap rounds.
         election_timer: Mutex::new(ElectionTimer::new(node, cluster != 0, options.wait_for_copies, start)),
         net,
         admission: options.admission.clone(),

@@ -40,8 +40,9 @@ pub(super) struct Join {
 /// The response to a [`Join`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum Joined {
-    /// The entry at `index` has recorded the start. An outdated data directory predates the node's last
-    /// start, and counts as damaged.
+    /// The entry at `index` has recorded the start. `new_generation` says that the rows of all partitions
+    /// were lost with the restart. `is_outdated` says that the data directory predates the node's last start,
+    /// and counts as damaged.
     Recorded { incarnation: Incarnation, new_generation: bool, index: u64, is_outdated: bool },
     /// The node must not start.
     Refused(Error),
@@ -80,7 +81,8 @@ impl Group {
             return Ok(Joined::Elsewhere { leader: self.leader(), known: self.addresses() });
         }
 
-        // The reconciler removes learners that are not in the catalog. Hold it off until this one is.
+        // The leader's reconciliation loop removes learners that are not in the catalog, the cluster's
+        // metadata. Hold it off until this one is.
         let _one_at_a_time = self.membership.lock().await;
         let catalog = self.confirmed().await?;
         if !catalog.is_founded() {
@@ -144,6 +146,7 @@ impl Group {
             return Ok(());
         }
 
+        // `false`: do not wait until the learner has caught up with the log.
         let added = self.raft.add_learner(node.id.0, BasicNode::new(&node.peer_address), false);
         match tokio::time::timeout(JOIN_TIMEOUT, added).await {
             Ok(Ok(_)) => Ok(()),
@@ -153,6 +156,7 @@ impl Group {
     }
 }
 
+/// The error for a node whose stored rows were written under newer metadata than the cluster has.
 fn metadata_behind(node: &Node) -> Error {
     Error::conflict(format!(
         "the rows of the node `{}` are newer than the cluster's metadata: its `control.redb`, or the \

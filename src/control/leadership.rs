@@ -1,4 +1,4 @@
-//! Tracks the leader of the control group.
+//! Tracks the leader of the control group, the Raft group that replicates the cluster's metadata.
 //!
 //! openraft publishes the leader among its metrics, which change with every log entry. This module derives a
 //! watch channel that wakes its receivers only when the leader or the term changes.

@@ -10,7 +10,7 @@
 //! A node without a cluster joins the first one that it discovers. If there is none, the expected nodes form
 //! one ([`bootstrap`]). The bootstrapping node is the first and only voter, so no other node ever sees an
 //! incomplete bootstrap. Every other node asks the leader to record its start ([`join`]). The leader adds it
-//! as a learner, and promotes up to five nodes to voters (`catalog::voters`).
+//! as a learner, a member without a vote, and promotes up to five nodes to voters (`catalog::voters`).
 //!
 //! # Isolation between clusters
 //! A process belongs to one cluster from the moment it asks to join, and accepts log entries only from nodes

@@ -159,8 +159,9 @@ impl RaftLogStorage<Types> for Log {
         self.get_log_state().await.map(drop)
     }
 
-    /// Waits for a saved snapshot of the entries. openraft purges while another task still installs the
-    /// leader's snapshot, and a crash between the two would leave neither.
+    /// Deletes entries, but only once a saved snapshot covers them. openraft purges while another task still
+    /// installs the leader's snapshot, and a crash between the two would leave neither the entries nor the
+    /// snapshot.
     async fn purge(&mut self, log_id: LogId) -> Result<(), StorageError> {
         let mut snapshot_end = self.disk.snapshot_end.subscribe();
         // `snapshot_end` is the first index that the saved snapshot lacks, or `None` if an install has

@@ -85,8 +85,8 @@ impl Machine {
         }
     }
 
-    /// Publishes the catalog. Changes of metadata, placement, jobs or sinks wake the watchers; session grants
-    /// are published without a wake-up.
+    /// Publishes the catalog. Changes of metadata, placement, jobs or sinks wake the watchers. The
+    /// reservation of a block of ids for client sessions is published without a wake-up.
     fn publish(&self) {
         self.published.send_if_modified(|shown| {
             let latest = &self.state.catalog;

@@ -1,4 +1,5 @@
-//! Loads the control group's state from the data directory.
+//! Loads the state of the control group from the data directory. That is the Raft group which replicates the
+//! catalog, the cluster's metadata.
 //!
 //! This is the first half of a node's start: it locks the directory, opens the database, and restores the
 //! last snapshot of the catalog. The caller learns the node id and the cluster id from [`Opened`] before Raft
@@ -29,7 +30,7 @@ pub struct Opened {
     pub(super) cluster: u64,
     pub(super) disk: Arc<Disk>,
     pub(super) machine: Machine,
-    /// The starts of other nodes that it recorded when it bootstrapped the cluster.
+    /// The random start ids of the other founding nodes, if this node has bootstrapped the cluster.
     pub(super) named: BTreeMap<NodeId, u64>,
     pub(super) blobs: Blobs,
     /// The number of partitions; zero without a cluster.

@@ -106,6 +106,7 @@ pub(super) fn answer(group: &Arc<Group>, net: &Net) {
 
         let vote = request.vote;
         let answer = group.raft.install_snapshot(request).await;
+        // Unless this node knows a higher vote, the chunk counts as contact with the leader.
         if answer.as_ref().is_ok_and(|answer| answer.vote <= vote) {
             group.election_timer.lock().heard(random());
         }

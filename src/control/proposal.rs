@@ -202,7 +202,8 @@ impl Group {
         }
     }
 
-    /// Waits until a committed command is applied on this node.
+    /// Waits until a committed command is applied on this node. The outer error says that the wait has
+    /// failed, and the inner result is the command's `response`.
     async fn applied(
         &self,
         index: u64,
@@ -250,6 +251,7 @@ impl Group {
             return Outcome::Elsewhere(None, error);
         }
 
+        // Taking a node out of service is checked against the up-to-date catalog.
         if let Command::DrainNode { node, .. } | Command::BeginRestart(Restart { node, .. }) = *command {
             return self.admit(&submission, |catalog| catalog.check_drain(node)).await;
         }
@@ -274,7 +276,8 @@ impl Group {
         }
     }
 
-    /// Renews the disk reserve, which metadata changes must leave for essential commands.
+    /// Renews the disk space that is preallocated for essential commands, such as failovers. If that fails,
+    /// changes of resources are refused, so that they do not use it up.
     async fn reserve_space(&self) -> Result<()> {
         let space = Arc::clone(&self.disk.space);
         let reserved = tokio::task::spawn_blocking(move || space.reserve()).await;

@@ -1,10 +1,10 @@
 //! Removes the traces of erased data from the control database (protocol rule 96).
 //!
-//! When a user erases an entity, old entries of the Raft log may still reveal it: they have the SQL and the
-//! errors of jobs, and the hashes of erased entities. A *purge* deletes such leftovers, and is identified by
-//! a catalog version. By the time the catalog marks a purge as enforced, the catalog itself no longer has
-//! them. Each node then compacts its log into a snapshot, and rewrites its file, in whose free pages deleted
-//! values would stay.
+//! When a user erases an entity, such as a customer, old entries of the Raft log may still reveal it: they
+//! have the SQL and the errors of jobs, and the hashes of erased entities. A *purge* deletes such leftovers,
+//! and is identified by a version of the catalog, the replicated metadata. By the time the catalog marks a
+//! purge as *enforced*, the catalog itself no longer has them. Each node then compacts its log into a
+//! snapshot, and rewrites its file, in whose free pages deleted values would stay.
 
 use std::{sync::Arc, time::Duration};
 

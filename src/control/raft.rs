@@ -1,4 +1,5 @@
-//! openraft's types and settings, as the control group uses them.
+//! openraft's types and settings, as they are used by the control group, which replicates the cluster's
+//! metadata.
 
 use std::{io::Cursor, sync::Arc};
 
@@ -51,6 +52,7 @@ pub(super) fn config(has_peers: bool) -> Result<Arc<Config>> {
         cluster_name: "embergrid".into(),
         enable_heartbeat: !has_peers,
         heartbeat_interval: HEARTBEAT_TIMEOUT_MS,
+        // openraft requires the election timeout to exceed the heartbeat interval.
         election_timeout_min: HEARTBEAT_TIMEOUT_MS + 1,
         election_timeout_max: 300,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(SNAPSHOT_ENTRIES),

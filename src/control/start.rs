@@ -1,4 +1,5 @@
-//! Startup of the control group: a node bootstraps a group, joins one, or rejoins its own.
+//! Startup of the control group, the Raft group that replicates the catalog (the cluster's metadata): a node
+//! bootstraps a group, joins one, or rejoins its own.
 //!
 //! A node has started once the leader has recorded the start in the catalog, under a new *incarnation* (the
 //! number of that start). [`Group::enter`] polls until then, without a time limit. A node without a cluster
@@ -46,23 +47,26 @@ pub(super) struct Search {
     cursor: usize,
     /// The timer has triggered this poll, not an event.
     pub(super) is_timed: bool,
-    /// The number of timed polls for which this node has deferred to one with a lower id.
+    /// During a bootstrap: the number of timed polls for which this node has deferred to one with a lower id.
     pub(super) followed: u32,
-    /// The number of timed polls for which the recipient of this node's promise was unreachable.
+    /// During a bootstrap: the number of timed polls for which the node that this one has promised to join
+    /// was unreachable.
     pub(super) unseen: u32,
     /// The reason why the last attempt has failed, as it follows "waiting for" in a message.
     pub(super) waits_for: String,
 }
 
 impl Group {
-    /// Waits until this start is recorded, and applied on this node.
+    /// Waits until this start is recorded, and applied on this node. `is_founded` says whether the data
+    /// directory already belongs to a cluster.
     pub(super) async fn enter(&self, options: &Options, is_founded: bool) -> Result<Started> {
         if self.net.is_none() {
             return self.enter_alone(options, is_founded).await;
         }
 
-        // Skip pre-vote only if there are no other members: a sole voter's data directory may be an old copy
-        // (rule 47).
+        // Elect this node at once, without the pre-vote, only if there are no other members at all. Being the
+        // sole voter is not enough: its data directory may be an old copy, which a learner could reveal
+        // (protocol rule 47).
         if is_founded && self.voters_and_nodes().await.1 == BTreeSet::from([self.me.id]) {
             self.elect_itself().await?;
         }

@@ -1,5 +1,5 @@
-//! Recovery from the loss of a majority: one node's log starts a new group, like etcd's
-//! `--force-new-cluster`.
+//! Recovery after the Raft group for the cluster's metadata (the catalog) has lost its majority: one node's
+//! log starts a new group, like etcd's `--force-new-cluster`.
 //!
 //! It works on the data directory of a stopped node. One atomic write replaces the log with a snapshot in
 //! which the node is the sole voter. The cluster gets a new id, so the network refuses former members that

@@ -1,9 +1,10 @@
 //! The leader's reconciliation loop for the Raft membership.
 //!
-//! Nodes join the control group as learners, without a vote. Every 200 ms, the leader rates each member of
-//! the cluster (its [`Standing`]: ready, behind, silent, dead or leaving), and [`voters::next`] decides on at
-//! most one change: a new set of voters, or the removal of a learner that the catalog does not list. This
-//! file collects the inputs of that decision, and carries it out.
+//! Nodes join the control group, which replicates the catalog (the cluster's metadata), as learners, without
+//! a vote. Every 200 ms, the leader rates each member of the cluster (its [`Standing`]: ready, behind,
+//! silent, dead or leaving), and [`voters::next`] decides on at most one change: a new set of voters, or the
+//! removal of a learner that the catalog does not list. This file collects the inputs of that decision, and
+//! carries it out.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -93,6 +94,7 @@ impl Group {
         let changed = match change {
             Change::Voters(voters) => {
                 let ids: BTreeSet<u64> = voters.iter().map(|node| node.0).collect();
+                // `true`: a node that loses its vote stays in the group as a learner.
                 let changed = timeout(CHANGE_TIMEOUT, self.raft.change_membership(ids, true)).await;
                 if matches!(changed, Ok(Ok(_))) {
                     tracing::info!("{} nodes vote in the control group", voters.len());
@@ -142,8 +144,9 @@ impl Group {
         catalog.members().map(|member| (member.node.id, standing(member))).collect()
     }
 
-    /// Whether a member should give up its vote. The leader does so only once it holds nothing, or has
-    /// resigned: after that, no replica can move until a new leader is elected.
+    /// Whether a member should give up its vote, because it is draining (moving its replicas away before it
+    /// stops). The leader does so only once it holds nothing, or is about to exit: after that, no replica can
+    /// move until a new leader is elected.
     fn is_leaving(&self, catalog: &Catalog, member: &Member) -> bool {
         let is_done = || self.has_resigned.load(Ordering::Relaxed) || catalog.is_safe_to_stop(self.me.id);
         member.draining && (member.node.id != self.me.id || is_done())

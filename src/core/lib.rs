@@ -1,4 +1,5 @@
-//! The core logic of Embergrid's grid.
+//! The core logic of Embergrid, an in-memory data grid that scores rows with models: partitions and their
+//! replication, storage, subscriptions, queries and jobs.
 //!
 //! Every module but [`store`], which readers share, is a pure state machine: messages and the time in,
 //! effects out. That makes the protocol testable at a million steps a second. `embergrid-node` runs the

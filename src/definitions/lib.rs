@@ -1,4 +1,6 @@
-//! The compiled forms of what users define for a map: expressions, rolling features and enrichment.
+//! The compiled forms of what users define for a map: SQL expressions, rolling features (aggregates over an
+//! entity's earlier rows), and enrichment (labels, values from other partitions, and computed columns).
+//! `erasure` recognizes the data that belongs to an entity which is to be erased.
 //!
 //! Nothing here performs I/O, reads a clock or stores rows.
 

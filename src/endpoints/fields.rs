@@ -27,7 +27,8 @@ impl Fields {
         let mut fields = Fields::default();
         let mut added = Ok(());
 
-        // Beyond the limit, one of the fields before is unknown or repeated, which `decode` refuses.
+        // Fields beyond the limit can be dropped: no request has that many, so one of the earlier ones is
+        // unknown or repeated, and `decode` refuses it.
         let add = |name: &str, value: &RawValue| {
             if added.is_ok() && fields.0.len() < MAX_FIELDS {
                 added = fields.push(name, value);
@@ -71,7 +72,8 @@ impl Fields {
             .map_err(|error| refusal(&error, current.get()))
     }
 
-    /// Iterates over the fields, and keeps the name of the last one in `current` until the end.
+    /// Iterates over the fields, and keeps in `current` the name of the one being decoded, for error
+    /// messages. After the last field it is `None`.
     fn tracked<'a>(
         &'a self,
         current: &Cell<Option<&'a str>>,

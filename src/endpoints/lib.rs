@@ -1,4 +1,4 @@
-//! The administrative calls of the service, as boxed futures for the adapters.
+//! The administrative calls of the service, as boxed futures for the gRPC and HTTP servers.
 //!
 //! The body of an `async fn` is compiled in the crate that polls it. Boxing the handlers here keeps them out
 //! of the server, which is optimised for speed, while the profile `release` optimises this crate for size.

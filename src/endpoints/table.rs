@@ -48,6 +48,7 @@ where
         reply_schema: SchemaGenerator::subschema_for::<C::Reply>,
         call: |service, caller, fields| {
             async move {
+                // A large request is decoded on another thread, so that it does not block this one.
                 let request: C = offload(fields.bytes(), move || fields.decode()).await?;
                 Ok(Json::of(&service.call(caller, request).await?))
             }

@@ -1,5 +1,7 @@
-//! The model that XGBoost and LightGBM files decode into: a tree ensemble and a link function, and their
-//! graph.
+//! The common form that XGBoost and LightGBM files decode into, and its conversion to the engine's graph.
+//!
+//! For each *target*, such as a class, the model sums the leaves of its trees. That sum is the *margin*, and
+//! a *link* function such as the sigmoid turns it into the prediction.
 //!
 //! The graph has one input, `features`, and one output, `prediction`, which equals the result of the
 //! library's own `predict`.
@@ -57,6 +59,7 @@ impl Boosted {
             chain.push(LINK, &[], Some(("link", Attribute::Link(link))));
         }
 
+        // A single target gives one number per row, and so does an argmax over several.
         let mut shape = vec![rows()];
         if targets > 1 && link != Some(Link::Argmax) {
             shape.push(Dim::Fixed(targets));

@@ -172,6 +172,7 @@ pub(super) fn products(sums: usize, inner: usize) -> Result<(), Reason> {
 #[inline]
 pub(super) fn call(read: usize) -> Result<bool, Reason> {
     work(CALL.saturating_add(read))?;
+    // Recounting early keeps the overestimate of the live bytes small; see the module's documentation.
     let state = STATE.get();
     Ok(state.alive > state.granted / 4)
 }
@@ -214,7 +215,8 @@ pub(super) fn add(bytes: usize) {
     STATE.set(State { alive: state.alive.saturating_add(bytes), ..state });
 }
 
-/// Runs `call` with each output element counted as a string of `longest` bytes.
+/// Runs `call` with each output element counted as a string of `longest` bytes, instead of as a number. The
+/// interpreter uses this for operators that output strings.
 pub(super) fn with_texts<T>(longest: usize, call: impl FnOnce() -> T) -> T {
     let element = size_of::<String>().saturating_add(longest);
     let before = STATE.replace(State { element, ..STATE.get() });

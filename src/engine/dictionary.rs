@@ -1,4 +1,5 @@
-//! A map from strings to their positions in a list, tuned for short keys such as categories and tokens.
+//! A map from strings to their positions in a list, tuned for short keys. Category encoders and tokenizers
+//! look up every string of every row in one.
 
 use foldhash::HashMap;
 

@@ -18,8 +18,8 @@ const SCALES: [f32; 5] = [1.0, 0.1, 30.0, 1e6, -1e4];
 /// The number of ordinary rows. Only their outputs are compared, because those of outliers have large
 /// rounding errors.
 const ORDINARY: usize = 3;
-/// The rows of each probe, and the integer in its outliers. A large one has a probe of its own, because it
-/// may be an invalid index.
+/// For each probe, its number of rows and the integer that its outlier rows hold. The large integer has a
+/// probe of its own, because it may be an invalid index that fails the whole run.
 const PROBES: [(usize, i32); 3] = [(ORDINARY, 1), (SCALES.len(), 1), (SCALES.len(), 1_000)];
 /// Kernels may round differently for different numbers of rows.
 const TOLERANCE: Tolerance = Tolerance { rtol: 1e-3, atol: 1e-4 };
@@ -53,7 +53,7 @@ impl Model {
     /// a tensor of one row for each input, of which only types and shapes matter; without it, only the
     /// operators are checked.
     pub fn isolate_rows(&mut self, row: Option<&[Tensor]>) {
-        // A columnar program treats each row separately by construction.
+        // A model that was compiled to a columnar program is already proven to treat each row separately.
         if matches!(self.columnar, Some(Ok(_))) || self.runs_row_by_row() {
             return;
         }
@@ -104,6 +104,7 @@ impl Model {
 fn varied_rows(row: &Tensor, rows: usize, outlier: i32) -> Tensor {
     let width = row.data.len();
     let len = rows * width;
+    // The constants are arbitrary: they only make the values differ between columns and between rows.
     let floats = (0..len).map(|at| SCALES[at / width] * (1 + at * 7 % 11) as f32 / 8.0);
     let bits = (0..len).map(|at| (at % width + at / width) % (2 + at / width) != 1);
     let integers = bits

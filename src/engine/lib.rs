@@ -2,10 +2,11 @@
 //!
 //! A file (ONNX, a burn module's weights, or an XGBoost or LightGBM model) is decoded within [`Limits`] into
 //! the engine's own graph, which passes then validate and simplify. All unsupported operators are reported at
-//! load. The graph becomes a plan of kernels over slots; the [`Backend`] decides whether a kernel is native
-//! or runs on burn. Trees run as a [`forest`]. On the native backend, a graph that treats each row
-//! separately, as nearly all tabular models do, is also compiled to one *columnar* program, which runs
-//! instead of the plan. [`processing`] adds tokenizers, image decoders and pooling to the graph of a file.
+//! load. The graph becomes a *plan*, a list of kernels that an interpreter calls in order; the [`Backend`]
+//! decides whether a kernel is native or runs on burn, a tensor library. Trees run as a [`forest`]. On the
+//! native backend, a graph that treats each row separately, as nearly all tabular models do, is also compiled
+//! to one *columnar* program, which runs instead of the plan. [`processing`] adds tokenizers, image decoders
+//! and pooling to the graph of a file.
 
 mod backend;
 mod boosted;
@@ -77,7 +78,8 @@ pub struct Model {
     plan: Plan,
     /// The columnar program, or the obstacle to it; `None` if none was attempted.
     columnar: Option<Result<columnar::Program, String>>,
-    /// The margins that have exact Shapley values, indexed by output and then by element.
+    /// The margins (values before a link function such as the sigmoid) that have exact Shapley values,
+    /// indexed by output and then by element.
     margins: Vec<Vec<shapley::Margin>>,
     /// One entry per input: see [`Model::example`].
     examples: Vec<Option<Data>>,
@@ -202,7 +204,8 @@ impl Model {
         self.margins.get(output)?.get(element)
     }
 
-    /// Whether its margins are sums of trees with the covers that TreeSHAP needs.
+    /// Whether its margins are sums of trees that record their covers, the amount of training data at each
+    /// node, which TreeSHAP needs.
     pub fn has_tree_shap(&self) -> bool {
         matches!(self.margin(0, 0), Some(shapley::Margin::Trees(_)))
     }
@@ -236,7 +239,8 @@ impl Model {
         }
     }
 
-    /// Returns `None` if there is no program for these inputs, or if it bails out.
+    /// Runs the columnar program. Returns `None` if there is none for these inputs, or if it meets a value
+    /// that it leaves to the plan.
     fn run_columnar<'a>(
         &'a self,
         inputs: &'a [TensorView<'a>],

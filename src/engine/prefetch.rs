@@ -1,8 +1,8 @@
 //! Software prefetch of the weights of large layers.
 //!
-//! A kernel passes over one panel of weights several times. Without prefetching, the first pass waits for
-//! memory, and the memory is idle during the others. So each pass loads a share of the next panel, a little
-//! with each step.
+//! The weights are stored in *panels*, contiguous blocks that each serve a few outputs. A kernel passes over
+//! one panel several times. Without prefetching, the first pass waits for memory, and the memory is idle
+//! during the others. So each pass loads a share of the next panel, a little with each step.
 
 const CACHE_LINE_BYTES: usize = 64;
 

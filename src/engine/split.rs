@@ -8,9 +8,9 @@ use super::{
 };
 
 impl Model {
-    /// Cuts `inputs` along their first dimension into parts of at most `max_rows` rows, which is not 0. The
-    /// outputs of the parts are joined with [`Tensor::append_rows`]. Rows must be
-    /// [isolated](Self::isolate_rows).
+    /// Cuts `inputs` along their first dimension into parts of at most `max_rows` rows, which must not be 0.
+    /// The outputs of the parts are joined with [`Tensor::append_rows`]. The rows must not influence each
+    /// other, which [`Self::isolate_rows`] ensures.
     ///
     /// Returns `None` if one part holds all rows, or if the first dimension of an input or output does not
     /// count them.
@@ -51,7 +51,7 @@ pub(super) fn has_rows(view: &TensorView<'_>, rows: usize) -> bool {
     view.shape().first() == Some(&rows) && view.len().is_multiple_of(rows)
 }
 
-/// Some rows of a tensor that has at least one.
+/// Copies a range of rows. The tensor must have at least one row.
 pub(super) fn cut(view: &TensorView<'_>, rows: Range<usize>) -> Tensor {
     let mut shape = view.shape().to_vec();
     let width = view.len() / std::mem::replace(&mut shape[0], rows.len());

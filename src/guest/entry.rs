@@ -33,7 +33,8 @@ impl Entry {
         Entry { buffer: Vec::new(), fields: (&[], Vec::new()) }
     }
 
-    /// The key, without its affinity: an `i64`, a `String` or a `Vec<u8>`, as the map has it.
+    /// The key, without its affinity (the part that selects the partition): an `i64`, a `String` or a
+    /// `Vec<u8>`, as the map has it.
     pub fn key<K: DeserializeOwned>(&mut self) -> Result<K> {
         self.decode(imports::get_key(), "the key")
     }
@@ -62,14 +63,15 @@ impl Entry {
         imports::remove_row();
     }
 
-    /// Partition time at the start of the call, in milliseconds since the Unix epoch.
+    /// The cluster's time on the row's partition at the start of the call, in milliseconds since the Unix
+    /// epoch.
     #[inline]
     pub fn now(&self) -> i64 {
         imports::get_time()
     }
 
-    /// The rolling features of the key's entity, over its committed events until [`now`](Self::now). Each
-    /// field of a struct must be a feature.
+    /// The rolling features of the key's entity, such as a card: aggregates over its committed events until
+    /// [`now`](Self::now). Each field of a struct must be a feature.
     pub fn features<T: DeserializeOwned>(&mut self) -> Result<T> {
         let len = send(imports::get_features, self.names_of::<T>()?);
         self.decode(len, "the features")

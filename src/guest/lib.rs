@@ -1,4 +1,5 @@
-//! Write an Embergrid entry processor as an ordinary Rust function over serde types.
+//! Write an Embergrid entry processor as an ordinary Rust function over serde types. An entry processor is a
+//! WebAssembly module that reads and changes one row atomically, on the node that holds it.
 //!
 //! ```
 //! use embergrid_guest::{Entry, Result};

@@ -10,9 +10,11 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 /// The time between two beats.
 pub const BEAT: Duration = Duration::from_millis(50);
 
-/// The instant from which beats are counted. It falls on a whole millisecond of the wall clock. A node's
-/// monotonic clock starts on a beat, so the two clocks begin each millisecond together, and nodes agree on
-/// the microseconds of cluster time as closely as their wall clocks do.
+/// The instant from which beats are counted. It falls on a whole millisecond of the wall clock.
+///
+/// A node's monotonic clock starts on a beat, so it begins each millisecond together with the wall clock. The
+/// nodes then agree on the microseconds of cluster time (their common time of day) as closely as their wall
+/// clocks do.
 #[expect(clippy::disallowed_methods, reason = "the node's clock starts on a beat")]
 static FIRST_BEAT: LazyLock<Instant> = LazyLock::new(|| {
     let now = Instant::now();

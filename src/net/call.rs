@@ -29,14 +29,15 @@ pub trait Call: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// The unique name of the call: `module.verb`.
     const NAME: &'static str;
 
-    /// The lane that it uses. Calls on [`Lane::Data`] overtake replication, so that is for heartbeats only.
+    /// The lane (class of traffic) that it uses. Calls on [`Lane::Data`] overtake replication, so that lane
+    /// is for heartbeats only.
     const LANE: Lane = Lane::Control;
 
     /// The response.
     type Answer: Serialize + DeserializeOwned + Send + 'static;
 
-    /// The part of an encoded response that must live until the caller has received it, such as the
-    /// reservation of its memory.
+    /// Takes a response that has been encoded, and returns the part of it that must live until the caller has
+    /// received the bytes, such as the reservation of their memory.
     fn guard(_answer: Self::Answer) -> Option<Box<dyn Send>> {
         None
     }

@@ -1,10 +1,10 @@
 //! Dials peers, and exchanges hellos with them for as long as a connection lasts.
 //!
-//! After the QUIC handshake, each side sends a *hello* with its identity (node, incarnation and cluster) and
-//! the purpose of the connection: to carry one *lane* (class of traffic), or only to *probe* which node
-//! listens at an address. Each side checks the other's hello, and closes the connection with a [`Refusal`] if
-//! a check fails. A node's identity can change, for example when it joins a cluster, so the stream of hellos
-//! stays open.
+//! After the QUIC handshake, each side sends a *hello* with its identity (node, cluster, and incarnation,
+//! which counts the node's starts) and the purpose of the connection: to carry one *lane* (class of traffic),
+//! or only to *probe* which node listens at an address. Each side checks the other's hello, and closes the
+//! connection with a [`Refusal`] if a check fails. A node's identity can change, for example when it joins a
+//! cluster, so the stream of hellos stays open.
 
 use std::{net::SocketAddr, pin::pin, time::Duration};
 
@@ -64,7 +64,8 @@ impl Shared {
         let purpose = Purpose::Lane(lane);
         let connection = {
             let mut advertised = pin!(self.dial(&address.advertised, Some(node), purpose));
-            // Only its handshake takes part in the race: a second hello would replace the winner's lane.
+            // Only the QUIC handshake of the second attempt takes part in the race. If it sent a hello too,
+            // the peer would replace the winner's connection with it.
             let mut seen = pin!(self.connect_where_seen(address, node));
             tokio::select! {
                 dialled = &mut advertised => match dialled {
@@ -150,7 +151,8 @@ impl Shared {
         expected: Option<NodeId>,
         purpose: Purpose,
     ) -> Result<(HelloStream, Hello, watch::Receiver<Peer>), Refusal> {
-        // An unexpected node is only probed: a lane would replace the one that it has.
+        // An unexpected node is only probed: opening a lane would replace the connection that it already has
+        // for that lane.
         let is_expected = expected.is_none_or(|expected| identity::names(connection, expected));
         let purpose = if is_expected { purpose } else { Purpose::Probe };
 

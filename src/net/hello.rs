@@ -13,7 +13,8 @@ use super::{
 };
 
 /// The version of the peer protocol. Every change increases it. Adjacent versions interoperate: a newer node
-/// uses new messages only once the cluster's format shows that all nodes understand them (protocol rule 44).
+/// uses new messages only once the cluster's format version shows that all nodes understand them (protocol
+/// rule 44).
 pub(super) const VERSION: u16 = if cfg!(feature = "next-release") { 40 } else { 39 };
 /// The first version that supports rolling upgrades.
 const FIRST_COMPATIBLE: u16 = 39;
@@ -27,7 +28,7 @@ const MAX_ADDRESS_BYTES: usize = 256;
 pub(super) enum Purpose {
     /// To identify the node at an address.
     Probe,
-    /// To carry the messages of one lane.
+    /// To carry the messages of one lane, a class of traffic.
     Lane(Lane),
 }
 
@@ -36,7 +37,7 @@ pub(super) enum Purpose {
 pub struct Peer {
     /// Its id, which the certificate names.
     pub node: NodeId,
-    /// Its incarnation; 0 until the control group has recorded this start.
+    /// Its incarnation, which counts its starts; 0 until the cluster's Raft group has recorded this start.
     pub incarnation: Incarnation,
     /// Its cluster; 0 before it belongs to one.
     pub cluster: u64,

@@ -14,8 +14,8 @@ pub(super) const KEYED_STREAMS: usize = 8;
 pub(super) const HEARTBEAT_STREAM: usize = KEYED_STREAMS;
 /// The flow control window of a stream.
 pub(super) const STREAM_WINDOW: u32 = 2 << 20;
-/// The windows of a data connection. The keyed streams together cannot exhaust them, and so cannot block
-/// heartbeats.
+/// The send and receive windows of a data connection. They exceed those of all keyed streams together, which
+/// therefore cannot block heartbeats.
 const DATA_WINDOW: u32 = (KEYED_STREAMS as u32 + 2) * STREAM_WINDOW;
 
 /// A class of traffic with connections of its own, so that copies of partitions do not delay beacons.
@@ -60,7 +60,7 @@ impl Lane {
         }
     }
 
-    /// The lane of the messages on one of those streams.
+    /// The lane of the messages on the one-way stream with this index, within this lane's connection.
     pub(super) fn of_stream(self, index: usize) -> Lane {
         if index == HEARTBEAT_STREAM { Lane::Control } else { self }
     }

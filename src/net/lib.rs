@@ -1,13 +1,13 @@
 //! QUIC and TCP between nodes, and a node's requests to other servers ([`http_client`]).
 //!
 //! # Connections
-//! Two nodes share one connection per [`Lane`], for both directions, so that QUIC's acknowledgements travel
-//! with the replies. Either node dials a lane that it needs; if both do, the one with the lower id turns the
-//! other down.
+//! A [`Lane`] is a class of traffic: control, data or bulk. Two nodes share one connection per lane, for both
+//! directions, so that QUIC's acknowledgements travel with the replies. Either node dials a lane that it
+//! needs; if both do, the one with the lower id turns the other down.
 //!
-//! Members of the cluster are dialled
-//! indefinitely ([`Net::list`]). Other nodes, found through a seed or because they dialled, get only a
-//! control connection until the catalog lists them as members.
+//! Members of the cluster are dialled indefinitely ([`Net::list`]). Other nodes, found through a seed (a
+//! configured address) or because they dialled, get only a control connection until the cluster's metadata
+//! lists them as members.
 //!
 //! # Authentication
 //! Mutual TLS: every node derives the same CA from the cluster secret, and issues itself a certificate that
@@ -18,11 +18,11 @@
 //! # Messages
 //! * *Calls* ([`Call`]): request and response, with a deadline, each on a stream of its own. A third node may
 //!   relay them ([`Net::set_relays`]).
-//! * *One-way messages* ([`Net::send`]): beacons on the control lane, frames of the partition replicas on the
-//!   data lane, copies of partitions on the bulk lane. The sender writes them to their stream itself. While
-//!   flow control blocks that, they wait in an outbox of bounded size. Messages
-//!   with the same key stay in order. A message is dropped, and counted, if the outbox is full or there is no
-//!   connection: the replicas retransmit it.
+//! * *One-way messages* ([`Net::send`]): heartbeats on the control lane, frames of the partition replicas on
+//!   the data lane, copies of partitions on the bulk lane. The sender writes them to their stream itself.
+//!   While flow control blocks that, they wait in an outbox of bounded size. Messages with the same key stay
+//!   in order. A message is dropped, and counted, if the outbox is full or there is no connection: the
+//!   replicas retransmit it.
 //!
 //! The data lane also has [`tcp`] connections, which carry one-way messages at less cost
 //! ([`Net::send_by_tcp`]).

@@ -59,6 +59,7 @@ struct LaneState {
 }
 
 impl LaneState {
+    /// Waits until the lane has a connection or, with `false`, until it has none.
     async fn wait_until(&self, is_connected: bool) {
         // The sender lives as long as `self`.
         let _ = self.connection.subscribe().wait_for(|live| live.is_some() == is_connected).await;
@@ -89,7 +90,8 @@ impl Remote {
         }
     }
 
-    /// Sends a framed one-way message. Control messages use the data connection, if there is one.
+    /// Sends a framed one-way message. Control messages use the data connection if there is one, so that
+    /// heartbeats share packets with replication.
     pub(super) fn send(&self, lane: Lane, key: u16, message: &[u8]) -> Pushed {
         let push = |lane: Lane, stream| self.lanes[lane as usize].outbox.push(stream, message);
         match lane {
@@ -219,12 +221,13 @@ impl Remote {
         }
 
         let refusal = tokio::select! {
-            // A hello applies to the calls that arrive with it.
-            biased;
-            refusal = shared.exchange_hellos(&connection, &mut hellos, &hello, &mut own, publish) => refusal,
-            refusal = receiver.run(&connection, &mut streams) => refusal,
-            refusal = write_outbox(&connection, lane, &state.outbox) => refusal,
-        };
+        // Hellos are read first, so that a change of the peer's identity applies to the calls that arrive
+        // with it.
+                    biased;
+                    refusal = shared.exchange_hellos(&connection, &mut hellos, &hello, &mut own, publish) => refusal,
+                    refusal = receiver.run(&connection, &mut streams) => refusal,
+                    refusal = write_outbox(&connection, lane, &state.outbox) => refusal,
+                };
 
         let refusal = close_with(&connection, refusal);
         drop(registration);

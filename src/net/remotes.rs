@@ -1,8 +1,8 @@
 //! The table of all known peers, and of the tasks that keep them connected.
 //!
 //! A peer is *listed* if it is a member of the cluster. It is then dialled on all lanes (classes of traffic).
-//! An unlisted peer was found through a seed, or has dialled this node. It is dialled only on the control
-//! lane, and forgotten once it is unreachable.
+//! An unlisted peer was found through a seed (a configured address), or has dialled this node. It is dialled
+//! only on the control lane, and forgotten once it is unreachable.
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
@@ -12,7 +12,8 @@ use tokio::task::AbortHandle;
 
 use super::{lane::Lane, remote::Remote, shared::Shared};
 
-/// The maximum number of non-members that are dialled. All of them know the secret.
+/// The maximum number of non-members that are dialled. Each of them has proved that it knows the cluster's
+/// secret.
 const MAX_UNLISTED: usize = 64;
 
 /// The connections of each peer: to members on all lanes, to others on the control lane alone.

@@ -49,7 +49,7 @@ pub(super) struct Shared {
     pub(super) own: watch::Sender<Peer>,
     /// The peers that are connected now.
     pub(super) seen: watch::Sender<ConnectedPeers>,
-    /// The refusal of a peer that knows another process of this node.
+    /// The message of a peer that has refused this process, because another one runs as the same node.
     pub(super) duplicate: watch::Sender<Option<String>>,
     /// The last failure of each seed (a configured address of other nodes) that is failing.
     pub(super) failed_seeds: Mutex<BTreeMap<String, Refusal>>,

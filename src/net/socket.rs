@@ -81,7 +81,8 @@ impl AsyncUdpSocket for PeerSocket {
 
 type Writable = Pin<Box<dyn Future<Output = io::Result<()>> + Send + Sync>>;
 
-/// One connection's wait for space in the send buffer. `poll_send_ready` would wake only the last of several.
+/// One connection's wait for space in the send buffer. It uses a future of its own, because tokio's
+/// `poll_send_ready` would wake only the last of several waiting connections.
 struct WritePoller {
     socket: Arc<PeerSocket>,
     writable: Option<Writable>,

@@ -91,8 +91,8 @@ impl Net {
         self.0.local
     }
 
-    /// Sets this node's incarnation and cluster, and announces them to all peers. Peers of other clusters are
-    /// disconnected.
+    /// Sets this node's incarnation (which counts its starts) and cluster, and announces them to all peers.
+    /// Peers of other clusters are disconnected.
     pub fn introduce(&self, incarnation: Incarnation, cluster: u64) {
         let news = Peer { node: self.0.me(), incarnation, cluster };
         self.0.own.send_if_modified(|own| std::mem::replace(own, news) != news);
@@ -149,8 +149,8 @@ impl Net {
 
     /// The connection for a call to a peer: that of its relay, or else its own.
     fn route(&self, to: NodeId, lane: Lane) -> Option<(Connection, Route)> {
-        // If the relay has crashed, the two ends may be the only majority, and must use their link as soon as
-        // it works.
+        // Without a connection to the relay, the bad link is tried. If the relay has crashed, the two ends
+        // may be the only majority, and must use their link as soon as it works.
         let relay = self.0.relays.read().get(&to).copied();
         if let Some(connection) = relay.and_then(|relay| self.0.connection(relay, lane)) {
             return Some((connection, Route::To(to)));
@@ -189,7 +189,8 @@ impl Net {
         })
     }
 
-    /// Frames a message for `send`, and counts the outcome in the metrics that `send` returns.
+    /// Frames a message, and passes it to the closure `send`. That returns the outcome, and the metrics in
+    /// which to count it.
     fn push<'a, M: Serialize>(
         &'a self,
         to: NodeId,

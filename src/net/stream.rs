@@ -57,7 +57,8 @@ pub(super) async fn write(stream: &mut SendStream, framed: impl Into<Bytes>) -> 
     written.map_err(|error| Refusal::new(Reason::Lost, error.to_string()))
 }
 
-/// The stream on which both sides send their hellos, for as long as the connection lasts.
+/// The stream on which both sides send their hellos (the messages that identify a node), for as long as the
+/// connection lasts.
 pub(super) struct HelloStream {
     pub(super) send: SendStream,
     pub(super) messages: Messages,

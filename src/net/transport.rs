@@ -24,11 +24,11 @@ use super::{identity::Identity, lane::STREAM_WINDOW, socket::PeerSocket};
 const IDLE_MS: u32 = 3_500;
 /// The silence after which the side that has dialled sends a keep-alive packet.
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
-/// Peers are close. With the standard's 333 ms, each packet lost in the handshake would cost a third of a
-/// second.
+/// The round-trip time that is assumed until one is measured. Peers are close: with the standard's 333 ms,
+/// each packet lost in the handshake would cost a third of a second.
 const INITIAL_RTT: Duration = Duration::from_millis(10);
-/// The limit of path MTU discovery. On loopback and with jumbo frames one packet holds the frames of a
-/// worker's tick. A system call sends ten packets, which fit into its 64 KiB.
+/// The limit of path MTU discovery. On loopback and with jumbo frames, one packet then holds what a worker
+/// thread sends in one round. A system call sends ten packets, which fit into its limit of 64 KiB.
 const MAX_PACKET_BYTES: u16 = 6_000;
 /// The number of packets whose acknowledgement may wait for a packet in the other direction. A sender whose
 /// congestion window has shrunk to this stalls for [`ACK_DELAY`].

@@ -67,6 +67,7 @@ impl Lines {
         self.plan.columns()
     }
 
+    /// Parses the key of a line. Fails if the cell suggests that the key is missing.
     fn key(&mut self, cell: Cell<'_>) -> Result<Key> {
         // An export quotes the empty key, and has no key twice.
         let text = if self.plan.is_export { cell.text } else { cell.text.trim() };
@@ -82,8 +83,8 @@ impl Lines {
         Ok(key)
     }
 
-    /// Refuses a key that is a marker of `--null`. Any other common marker is a valid key, but only once:
-    /// `NA` is Namibia.
+    /// Refuses a key that is one of the null markers given with `--null`. Any other common marker is a valid
+    /// key (`NA` is Namibia), but only once: a repeated one suggests that keys are missing.
     fn check_null_word(&mut self, cell: Cell<'_>) -> Result<()> {
         let text = cell.text.trim();
         let column = &self.shape.key;
@@ -129,6 +130,7 @@ impl Lines {
         })
     }
 
+    /// Sets the schema's column `at` from a cell.
     fn set(&self, builder: &mut Builder<'_>, at: usize, cell: Cell<'_>) -> Result<()> {
         let column = &self.shape.schema.columns()[at];
         // Other writers, pandas among them, also quote the empty cell of a missing value.
@@ -255,6 +257,7 @@ impl Plan {
         }
     }
 
+    /// Records that the cell `at` holds the element `index` of the vector `column`.
     fn add_element(&mut self, at: usize, column: usize, index: usize, name: &str) -> Result<()> {
         let found = self.vectors.iter().position(|(_, other)| *other == column).unwrap_or_else(|| {
             self.vectors.push((Vec::new(), column));

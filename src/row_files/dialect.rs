@@ -44,7 +44,8 @@ pub struct Dialect {
     pub encoding: Option<String>,
 }
 
-/// A file in UTF-8, its header read ahead.
+/// A file decoded to UTF-8: the first lines, which were read ahead to detect the delimiter, and then the
+/// rest.
 pub(super) type Decoded<R> = Chain<Cursor<Vec<u8>>, DecodeReaderBytes<R, Vec<u8>>>;
 
 /// Interprets cells by a validated dialect.
@@ -109,7 +110,7 @@ impl Cells {
     /// Normalizes a cell for a column of type `kind`: a number gets a decimal point, a time gets its offset,
     /// and a null marker becomes empty. Fails for an ambiguous number or time.
     pub fn read<'c>(&self, cell: &'c str, kind: Kind) -> Result<Cow<'c, str>> {
-        // Seconds with a fraction, as `1709251198,25`.
+        // A timestamp may be a number of seconds with a fraction, such as `1709251198,25`.
         let is_epoch = kind == Kind::Timestamp && cell.contains(self.decimal) && !cell.contains(':');
         let is_number = is_epoch || kind.is_numeric() || matches!(kind, Kind::Vector(_));
         if cell.trim().is_empty() || self.is_null(cell) {
@@ -170,7 +171,8 @@ impl Cells {
 /// Parses a date or time without an offset; `None` for anything else.
 pub fn civil(cell: &str) -> Option<DateTime> {
     let cell = cell.trim();
-    // The parser would also accept times with an offset, and numbers such as 20240301.
+    // The parser would also accept times with an offset, and numbers such as 20240301. The first 11 bytes are
+    // the date and its separator, whose hyphens are not the sign of an offset.
     let has_offset = cell.get(11..).is_some_and(|time| time.contains(['Z', 'z', '+', '-']));
     if has_offset || cell.get(4..5) != Some("-") { None } else { cell.parse().ok() }
 }

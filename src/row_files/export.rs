@@ -1,7 +1,8 @@
 //! Writes the rows of a map as a CSV, JSONL or Parquet file that can be loaded again.
 //!
 //! Each row has its key, the key's affinity (the part that decides the partition), the map's columns, the
-//! row's version, and the model behind each binding's scores.
+//! row's version, and the model behind the scores of each binding. A binding ties a model to a map, so that
+//! rows are scored as they are written.
 //!
 //! No column of a schema begins with `__`. The column `__version` marks a file as an export: when it is
 //! loaded, `""` is an empty string and not null, and the columns that only the grid writes are skipped.
@@ -148,6 +149,7 @@ pub(super) fn is_metadata(name: &str) -> bool {
     name == VERSION || name.starts_with(MODEL) || name.starts_with(UNSCORED)
 }
 
+/// An affinity as text. It is encoded as base64 if it is not UTF-8, or if [`with_affinity`] would misread it.
 fn affinity_text(affinity: &[u8]) -> String {
     match std::str::from_utf8(affinity) {
         Ok(text) if !text.is_empty() && !text.starts_with(BASE64) => text.to_owned(),

@@ -44,6 +44,7 @@ impl FeatureFile {
     /// The length of the lists in each of these columns, which must be distinct; none for a column without a
     /// list.
     pub fn vector_lens(&self, columns: &[&str]) -> Result<Vec<Option<u32>>> {
+        // Read the file with a schema that has an integer for each column, which `set_len` fills.
         let of_lens = columns.iter().map(|name| Column::new(*name, Kind::I64).nullable());
         let schema = Schema::new(SchemaId(0), of_lens.collect())?;
 
@@ -169,8 +170,8 @@ fn set_len(builder: &mut Builder<'_>, at: usize, value: Value<'_>) -> Result<()>
     builder.set(at, len.map_or(Scalar::Null, |len| Scalar::I64(len as i64)))
 }
 
-/// Sets a column that has the type of the model's input. It takes the values that a binding would cast to
-/// that type.
+/// Sets a column that has the type of the model's input. Values are cast as they are when the model scores a
+/// stored row: for example, a boolean becomes 0 or 1.
 fn set(builder: &mut Builder<'_>, at: usize, value: Value<'_>) -> Result<()> {
     let is_text = builder.schema().columns()[at].kind == Kind::Str;
     let scalar = match value {

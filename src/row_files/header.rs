@@ -28,7 +28,7 @@ pub(super) fn head(source: &mut impl Read) -> io::Result<Vec<u8>> {
     Ok(head)
 }
 
-/// The delimiter that Excel's first line `sep=;` announces. The line is emptied.
+/// Returns the delimiter that a first line such as Excel's `sep=;` announces, and leaves that line empty.
 pub(super) fn take_announced(head: &mut Vec<u8>) -> Option<u8> {
     let [delimiter, b'\r' | b'\n', ..] = *head.strip_prefix(b"sep=")? else { return None };
     head.drain(.."sep=;".len());

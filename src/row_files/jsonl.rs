@@ -97,7 +97,7 @@ impl Lines {
     fn key(&self) -> Result<Key> {
         let text = match self.member(&self.shape.key) {
             Some(Value::String(text)) => text.clone(),
-            // A float may have been rounded.
+            // A float is refused as a key, because parsing may have rounded it.
             Some(Value::Number(number)) if !number.is_f64() => number.to_string(),
             Some(other) => {
                 return Err(Error::invalid(format!("column `{}`: {other} is not a key", self.shape.key))
@@ -116,6 +116,7 @@ impl Lines {
     }
 }
 
+/// Strips the UTF-8 byte order mark, if there is one.
 pub(super) fn without_bom(text: &[u8]) -> &[u8] {
     text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text)
 }

@@ -1,7 +1,7 @@
 //! Rows in files: CSV, JSONL and Parquet, read incrementally and packed by a map's schema.
 //!
 //! - [`read`] and [`read_path`] yield the rows of a file for a map, and [`read_patches`] its updates.
-//! - [`Exporter`] writes the rows of a map as a file that they read back.
+//! - [`Exporter`] writes the rows of a map as a file that those functions can read back.
 //! - [`FeatureFile`] reads rows without keys, such as a model's training data.
 //! - [`EventSorter`] puts the rows of a file into the order of their events.
 //! - [`Records`] and [`parquet`] read the formats themselves, without a schema.
@@ -81,9 +81,11 @@ pub struct Shape {
     pub ignored: Vec<String>,
     /// The columns that every row must name, because models read them.
     pub model_inputs: Vec<usize>,
-    /// [`Writer::Grid`] reads rolling features and scores from the file, too.
+    /// The author of the rows. A client may not set the columns that the grid generates, such as rolling
+    /// features and scores; with [`Writer::Grid`], they are read from the file too.
     pub writer: Writer,
-    /// The derived columns that a client's file may set nevertheless, as when old rows are loaded as history.
+    /// The generated columns that a client's file may set nevertheless, as when old rows are loaded as
+    /// history.
     pub writable: Vec<usize>,
     /// The CSV dialect. Its time unit also applies to JSONL.
     pub dialect: Dialect,

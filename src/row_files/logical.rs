@@ -24,7 +24,8 @@ pub fn time_text(ticks: i64, places: u32) -> String {
     format!("{sign}{:02}:{:02}:{:02}{fraction}", seconds / 3_600, seconds / 60 % 60, seconds % 60)
 }
 
-/// A big-endian two's complement number with `scale` decimal places; none if it has more than 307 digits.
+/// Formats a big-endian two's complement number with `scale` decimal places. Returns `None` if its size or
+/// its scale exceeds the limits above.
 pub fn decimal_text(bytes: &[u8], scale: i64) -> Option<String> {
     if bytes.len() > MAX_DECIMAL_BYTES || scale.unsigned_abs() > MAX_SCALE {
         return None;

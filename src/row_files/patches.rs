@@ -10,8 +10,10 @@ use embergrid_types::{Error, Result};
 
 use super::{ByteReader, Format, Line, Lines, Parsed, Shape, csv, jsonl, needs_seek, parquet, unreadable};
 
-/// The updates in `source`: they set the columns of the CSV header, or the members of each JSON object. The
-/// shape has the [schema of the patcher](Patcher::schema), which does not mark the map's `affinity` column.
+/// Reads the updates in `source`. They set the columns of the CSV header, or the members of each JSON object.
+///
+/// `shape` must have the [schema of the patcher](Patcher::schema). That schema does not say which column is
+/// the affinity (the part of the key that decides the partition), so `affinity` gives its index.
 pub fn read_patches(
     source: ByteReader<'static>,
     format: Format,
@@ -52,6 +54,7 @@ pub fn read_patches_path(
     Ok(Box::new(lines.map(move |line| patch(&patcher, affinity, line, &columns))))
 }
 
+/// Turns a parsed row into an update of `columns`.
 fn patch(patcher: &Patcher, affinity: Option<usize>, line: Parsed, columns: &[usize]) -> Parsed {
     let Line { number, key, row, .. } = line?;
     if let Some(at) = affinity

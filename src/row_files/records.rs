@@ -170,8 +170,9 @@ impl RecordParser {
         Ok(record.with_text(text))
     }
 
-    /// Finds the line and the cells of the next record, none at the end of the file, and returns their bytes.
-    /// Stops after `max_cells`.
+    /// Reads the next record, but at most `max_cells` of its cells. Stores its line number and the ranges of
+    /// its cells in `record`, and returns the bytes that the ranges refer to. At the end of the file there
+    /// are no cells.
     fn split(
         &mut self,
         source: &mut impl BufRead,
@@ -196,7 +197,7 @@ impl RecordParser {
                 return Ok(bytes);
             };
             record.cells.push((start..bytes.len(), is_quoted));
-            // Prevents invalid UTF-8 at the ends of two cells from joining into a valid character.
+            // A separator keeps invalid UTF-8 at the ends of two cells from joining into a valid character.
             bytes.push(b',');
             if is_last || record.cells.len() == max_cells {
                 return Ok(bytes);
@@ -268,7 +269,8 @@ impl Iterator for Records<'_> {
                 record.line
             ))
             .hint("is a comma not quoted, or a quote left open?");
-            // A record that spans lines may contain other rows.
+            // A record that spans lines may have swallowed other rows, so it cannot be skipped as one bad
+            // row.
             Err(if record.text.contains(['\r', '\n']) { Fault::Input(error) } else { Fault::Row(error) })
         }))
     }

@@ -45,8 +45,8 @@ use super::{
     send::ResponseBody,
 };
 
-/// Exempt from the body limits: a session may be idle indefinitely, and reserves memory for each frame
-/// itself.
+/// The long-lived stream of an SDK. It is exempt from the body limits, because it may be idle indefinitely,
+/// and reserves memory for each of its messages itself.
 const SESSION: &str = "/embergrid.v1.Grid/Session";
 /// Exempt from the body limits: a restore is as large as its backup, and is read only as fast as it is
 /// stored.
@@ -58,6 +58,7 @@ const HEALTH: [&str; 2] = ["/health/", "/v2/health/"];
 #[derive(Clone)]
 pub(super) struct Entry(Arc<Admission>);
 
+/// The state for checking and routing the requests of one thread.
 struct Admission {
     hosts: Hosts,
     /// Responses clone this thread's pointer, so that threads do not contend for a reference count.
@@ -147,7 +148,8 @@ impl Admission {
         })
     }
 
-    /// Routes the request. Fails if its body arrives too slowly or exceeds the memory budget.
+    /// Routes the request. Fails if its body arrives too slowly or exceeds the memory budget. `share` is the
+    /// request's reservation in that budget.
     async fn answer(&self, mut request: Request, share: &Arc<Reservation>) -> Result<Response> {
         let (refuse, refused) = oneshot::channel();
         request.extensions_mut().insert(share.clone());

@@ -37,6 +37,7 @@ pub(super) async fn inflate(
 }
 
 fn read(decoder: impl Read, max_bytes: usize, share: &Reservation) -> Result<Vec<u8>> {
+    // The extra byte lets the caller see that the limit is exceeded.
     let mut decoder = decoder.take(max_bytes as u64 + 1);
     let mut bytes = Vec::new();
     loop {

@@ -99,7 +99,8 @@ impl Server {
         Server { audit_file: Some(file), ..self }
     }
 
-    /// Checks and observes connectors through this host.
+    /// Sets the host of the connectors, which move rows from and to external systems. The service uses it to
+    /// check and observe them.
     #[must_use]
     pub fn with_connectors(self, host: Arc<dyn ConnectorHost>) -> Self {
         Server { connectors: Some(host), ..self }
@@ -157,6 +158,7 @@ impl Server {
         let (service, mut background) = Service::start(grid.clone(), options)?;
         let authenticator = Authenticator { service: service.clone(), requires_tls: self.tls.is_required };
         let shutdown = CancellationToken::new();
+        // The lanes are the threads that serve connections.
         let lanes = Lanes::start(&grid)?;
 
         let (tls, renewing) = Tls::start(self.tls.clone(), grid.clone(), self.names()?).boxed().await;

@@ -77,6 +77,7 @@ impl State {
         let earned_us = bytes as u64 * 1_000_000 / MIN_BYTES_PER_S;
         self.left_us = (self.left_us.saturating_sub(paused_us) + earned_us).min(PAUSE_US);
 
+        // Charge only the part of this chunk that lies beyond the first `FREE_BYTES` of the body.
         let before = self.bytes.max(FREE_BYTES);
         self.bytes += bytes;
         self.receiving.share.take(self.bytes.max(FREE_BYTES) - before)

@@ -35,7 +35,7 @@ pub(super) struct ResponseBody {
     active: Option<ActiveRequest>,
     budget: Arc<Budget>,
     tenant: Tenant,
-    /// `None` for a body that is complete, and takes no time.
+    /// `None` for a body of known length, which is already encoded, so that polling it takes no time.
     gate: Option<Gate>,
     /// Whether the body has been polled. Until then, a unary answer is built but not charged, so it must not
     /// wait at the gate.
@@ -51,7 +51,7 @@ pub(super) struct ResponseBody {
 struct ChargedChunk {
     bytes: Bytes,
     _unsent: Unsent,
-    /// None within the allowance of its connection.
+    /// `None` while the connection has at most [`FREE_BYTES`] unsent, which the budget does not count.
     _memory: Option<Reservation>,
 }
 
@@ -123,7 +123,8 @@ impl HttpBody for ResponseBody {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        // Hundreds of streams may run before the task of an evicted connection does.
+        // Stop at once after an eviction, because hundreds of streams may run before the connection's own
+        // task notices it.
         if self.active.as_ref().is_some_and(ActiveRequest::is_closed) {
             return Poll::Ready(Some(Err(axum::Error::new("the connection is closed"))));
         }

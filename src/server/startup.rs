@@ -92,6 +92,7 @@ fn reason(waiting: &Waiting) -> String {
 
 async fn refuse(State(waiting): State<Waiting>, headers: HeaderMap) -> Response {
     let mut refusal = http::refusal(Error::unavailable(reason(&waiting)).hint(HINT), http::is_grpc(&headers));
+    // This header tells the client that it may safely send the request to another node.
     refusal.headers_mut().insert(NOT_EXECUTED, 1.into());
     refusal
 }

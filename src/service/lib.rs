@@ -4,8 +4,8 @@
 //! connector) obtains a [`Caller`] from [`Service::authenticate`] and passes it to each method. The methods
 //! check the caller's grants, and write administrative calls and refusals to the audit log.
 //!
-//! Any node takes any request. What concerns a partition that another node leads is forwarded there, in one
-//! hop.
+//! Any node takes any request. If the request concerns a partition that another node leads, it is forwarded
+//! there, in one hop.
 //!
 //! # Subjects
 //! `service.rs` defines [`Service`], and `start.rs` starts it with its background tasks. Each directory adds

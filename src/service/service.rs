@@ -56,13 +56,14 @@ impl Service {
         &self.limits
     }
 
-    /// An empty reservation for what a request of the caller decodes and computes.
+    /// An empty reservation of memory for what a request of the caller decodes and computes. Its first
+    /// [`FREE_BYTES`] are not charged to the node's budget.
     pub fn request_memory(&self, caller: &Caller) -> Reservation {
         self.grid.budget().reservation(MemoryOwner::Requests, caller.tenant()).with_allowance(FREE_BYTES)
     }
 
     /// Refuses a read before its answer of about `bytes` is encoded, if unsent answers have filled their
-    /// share.
+    /// share of the node's memory. A small answer is never refused.
     pub(crate) fn check_answer(&self, caller: &Caller, bytes: usize) -> Result<()> {
         if bytes <= FREE_BYTES {
             Ok(())
@@ -71,7 +72,8 @@ impl Service {
         }
     }
 
-    /// Prepares an error for the caller: suggests names that it may see, and hides bindings that it may not.
+    /// Prepares an error for the caller: suggests names that it may see, and hides the bindings (which tie
+    /// models to maps) that it may not.
     pub fn disclose(&self, caller: &Caller, error: Error) -> Error {
         let error = self.grid.note_lost_majority(error);
         self.grid.catalog().disclose(error, caller.user().map(|user| &**user))
@@ -108,7 +110,7 @@ impl Service {
         map.for_reply(&self.grid.newest_view(), outcome).clone()
     }
 
-    /// Reads one row; none is an error.
+    /// Reads one row. Fails with `not_found` if there is none.
     pub async fn get(&self, caller: &Caller, map: &MapView, key: &Key) -> Result<Record> {
         let record =
             read_row(&self.grid, self.limits, caller, map, key).await?.ok_or_else(|| no_row(map, key))?;
@@ -165,7 +167,7 @@ impl Service {
         self.write(caller, (map, key), Verb::Invoke(call), options).await
     }
 
-    /// Gives one row a new time to live, 0 for none; no row is an error.
+    /// Gives one row a new time to live, 0 for none. Fails with `not_found` if there is no such row.
     pub async fn set_ttl(
         &self,
         caller: &Caller,
@@ -178,8 +180,8 @@ impl Service {
         if outcome.applied { Ok(outcome) } else { Err(no_row(map, key)) }
     }
 
-    /// The features of an entity at a time, or now, as a row: the context windows of `entity_name`, or else
-    /// the rolling features.
+    /// Reads the features of `entity` at a time, or now, as a row. `entity_name` says which kind of entity it
+    /// is, such as a merchant; the default is the map's own.
     pub async fn features(
         &self,
         caller: &Caller,

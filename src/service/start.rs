@@ -43,8 +43,9 @@ pub struct Options {
     pub connectors: Option<Arc<dyn ConnectorHost>>,
 }
 
-/// The background tasks of a [`Service`], which track users and rates, guard rollouts, sweep revision logs
-/// and write the audit log. Dropping this aborts them.
+/// The background tasks of a [`Service`]. They track users and rates, guard the rollouts of models (advancing
+/// them or rolling them back), sweep the logs of earlier revisions of bindings, and write the audit log.
+/// Dropping this aborts them.
 pub struct Background {
     tasks: JoinSet<()>,
     shutdown: CancellationToken,

@@ -1,4 +1,5 @@
-//! Metrics of bindings: scores, reasons and decisions.
+//! Metrics of bindings. A binding ties a model to a map: it scores each written row, and may also store
+//! *reasons* (the features that have moved the score most) and a *decision* (the outcome of its rules).
 
 use std::sync::Arc;
 

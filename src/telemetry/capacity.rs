@@ -10,7 +10,7 @@ impl Metrics {
         self.logged_bytes().add(logged);
     }
 
-    /// Records the memory of one owner.
+    /// Records the memory of one owner, which is a kind of use such as rows, requests or queries.
     pub fn memory_of(&self, owner: &str, bytes: u64) {
         self.memory_owner_bytes(owner).set(bytes);
     }

@@ -16,7 +16,7 @@ pub struct ClusterState<'a> {
     pub nodes: Vec<(NodeId, &'a str, bool)>,
     /// The number of network links between live nodes that are down or unstable.
     pub bad_links: usize,
-    /// Whether the control group has a leader with a quorum.
+    /// Whether the control group, the Raft group that orders changes of metadata, has a leader with a quorum.
     pub has_leader: bool,
     /// The number of voters, and of those that are up.
     pub votes: (usize, usize),
@@ -24,7 +24,8 @@ pub struct ClusterState<'a> {
     pub diverged: usize,
     /// The distance of this node's wall clock from cluster time; `None` while cluster time is unknown.
     pub clock_skew_ms: Option<u64>,
-    /// The lead of partition time over cluster time on this node.
+    /// The time by which the partitions' clocks, which never go back by themselves, are ahead of cluster time
+    /// on this node.
     pub partitions_ahead_ms: u64,
     /// The rollouts of each binding.
     pub rollouts: Vec<RolloutState<'a>>,

@@ -1,4 +1,5 @@
-//! Metrics of sources and sinks.
+//! Metrics of connectors: sources, which read an external system into a map, and sinks, which write a map's
+//! changes to one.
 
 use std::collections::BTreeMap;
 
@@ -25,9 +26,9 @@ pub struct ConnectorSample<'a> {
     pub filtered: u64,
     /// Removals and updates that matched no row.
     pub unmatched: u64,
-    /// Dead letters written.
+    /// Records that it has given up, and stored as dead letters.
     pub dead_letters: u64,
-    /// Overruns of a sink's subscription.
+    /// The number of times that a sink has fallen behind the retained log.
     pub overruns: u64,
     /// Records that are not committed, if known.
     pub lag_records: Option<u64>,

@@ -1,14 +1,14 @@
-//! Metrics of drift. They name features, score columns, outcomes and labels, never rules or the values of
-//! columns.
+//! Metrics of drift: how far a model's recent inputs and results have moved from its reference data. They
+//! name features, score columns, outcomes and labels, never rules or the values of columns.
 
 use super::{family::Family, metrics::Metrics, series::FloatGauge};
 
 /// The drift of one feature, score, outcome, rule or label in the whole cluster.
 #[derive(Clone, Debug)]
 pub struct DriftSample {
-    /// The binding's name.
+    /// The name of the binding, which ties the model to a map.
     pub binding: String,
-    /// `stable` or `candidate`.
+    /// `stable` for the binding's definition in service, or `candidate` for one that is tried beside it.
     pub role: &'static str,
     /// `feature`, `score`, `outcome`, `rule` or `label`.
     pub kind: &'static str,

@@ -3,16 +3,17 @@
 
 use super::metrics::Metrics;
 
-/// The label values of one map's counters. They come from its definition, which bounds the number of series.
+/// The Prometheus label values of one map's counters. They come from its definition, which bounds the number
+/// of series.
 #[derive(Clone, Debug, Default)]
 pub struct EnrichedMap<'a> {
     /// The name of the map.
     pub name: &'a str,
-    /// The names of the sections that its writes read.
+    /// The names of its sections, each of which is one read of context from another partition.
     pub sections: Vec<String>,
     /// Whether its writes deliver events to other partitions.
     pub has_deliveries: bool,
-    /// Whether it has labels.
+    /// Whether it has labels for training.
     pub has_labels: bool,
     /// Its features that have a `where`.
     pub conditional_features: Vec<&'a str>,

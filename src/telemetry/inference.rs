@@ -1,4 +1,5 @@
-//! Metrics of inference.
+//! Metrics of inference. A model is executed over a batch of rows at a time, so rows and executions are
+//! counted separately, for each version of a model.
 
 use std::sync::Arc;
 

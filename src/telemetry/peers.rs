@@ -1,4 +1,5 @@
-//! Metrics of the traffic between nodes.
+//! Metrics of the traffic between nodes, by lane. A lane is a class of traffic with connections of its own,
+//! so that bulk transfers do not delay urgent messages.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Metrics of guarded rollouts. Every node reads them from its catalog, so they survive a change of the
+//! Metrics of guarded rollouts, in which a new model takes over a map's rows in steps, and is rolled back if
+//! it exceeds a limit (a *guard*). Every node reads them from its catalog, so they survive a change of the
 //! control leader.
 
 use embergrid_types::Timestamp;
@@ -8,9 +9,9 @@ use super::metrics::Metrics;
 /// The rollouts of one binding.
 #[derive(Clone, Copy, Debug)]
 pub struct RolloutState<'a> {
-    /// The binding's name.
+    /// The name of the binding, which ties a model to a map.
     pub binding: &'a str,
-    /// Whether the present step has lasted three holds.
+    /// Whether the present step has lasted three times its `hold`, the least duration of a step.
     pub is_stalled: bool,
     /// The time of the last rollback by a guard.
     pub rolled_back_at: Option<Timestamp>,

@@ -197,6 +197,7 @@ impl Series for Histogram {
     const TYPE: &'static str = "histogram";
 
     fn write(&self, out: &mut String, name: &str, labels: &str) -> fmt::Result {
+        // `le` is appended to the other labels, if there are any.
         let comma = if labels.is_empty() { "" } else { "," };
 
         // Prometheus's buckets are cumulative: each counts all values up to its bound, `le`.

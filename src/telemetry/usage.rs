@@ -1,4 +1,5 @@
-//! The memory that a map takes.
+//! The memory that a map takes, for the metrics and the cluster's status. Besides its rows, a map has *window
+//! states*: a summary of the events of each entity, such as a card, from which rolling features are read.
 
 use std::ops::AddAssign;
 
@@ -10,7 +11,7 @@ use serde::{Deserialize, Serialize};
 pub struct MapUsage {
     /// The bytes of its rows.
     pub row_bytes: u64,
-    /// The window states of entities, those of its context included.
+    /// The number of its window states, including those of other entities than its own, such as merchants.
     pub entities: u64,
     /// The bytes of those window states.
     pub window_state_bytes: u64,

@@ -1,5 +1,5 @@
-//! Metrics of `job verify`. Every node reads them from its catalog, so they outlast the nodes that have run
-//! the job.
+//! Metrics of `job verify`, which computes a sample of a map's features again and compares them with the
+//! stored ones. Every node reads them from its catalog, so they outlast the nodes that have run the job.
 
 use super::metrics::Metrics;
 

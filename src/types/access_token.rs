@@ -51,7 +51,8 @@ impl AccessToken {
     }
 }
 
-/// Whether a text has three parts in base64url, of which the first begins a JSON object.
+/// Whether a text has three parts in base64url, of which the first begins a JSON object. In base64, `{"`
+/// begins with `ey`, and `{` before a line break with `ew`.
 fn is_jwt(text: &str) -> bool {
     JWT_BYTES.contains(&text.len())
         && (text.starts_with("ey") || text.starts_with("ew"))

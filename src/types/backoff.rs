@@ -32,7 +32,7 @@ impl Backoff {
         self.failures = 0;
     }
 
-    /// The delay before a retry that `failures` others preceded, for callers that keep the count themselves.
+    /// The delay after `failures` earlier retries, for callers that keep the count themselves.
     pub fn delay_after(&self, failures: u32, random: u64) -> Duration {
         let range = self.first.saturating_mul(1 << failures.min(31)).min(self.max);
         let half = range / 2;

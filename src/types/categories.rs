@@ -11,7 +11,8 @@ pub struct Categories {
     /// Whether a value that is none of them counts as missing, as LightGBM has it. Otherwise it is refused,
     /// as XGBoost does.
     pub unseen_is_missing: bool,
-    /// A second reading of the text of each code, where the file is ambiguous; else empty.
+    /// A second reading of the text of each code, if the model file is ambiguous; else empty. In an XGBoost
+    /// file with non-ASCII categories, the lengths of the texts may count bytes or characters.
     pub alternatives: Vec<TruncatedText>,
 }
 

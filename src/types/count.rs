@@ -3,6 +3,7 @@
 /// A count with thousands separators: `1,234,567`.
 pub fn count(number: impl Into<u64>) -> String {
     let mut digits = number.into().to_string();
+    // Insert from the right, so that the positions to the left stay valid.
     for position in (1..digits.len().saturating_sub(2)).rev().step_by(3) {
         digits.insert(position, ',');
     }

@@ -117,6 +117,7 @@ impl<'a> Document<'a> {
         let begins_line = |at: &usize| {
             matches!(before[..*at].trim_end_matches([' ', '\t']).chars().last(), None | Some('\n'))
         };
+        // `+ 1` keeps a header on the first line from having offset 0, which stands for the whole document.
         before.match_indices(header).map(|(at, _)| at).find(begins_line).map(|at| at + 1)
     }
 }
@@ -168,7 +169,8 @@ fn explain(error: &toml::de::Error, text: &str) -> Error {
     }
 }
 
-/// The parser's words; for a wrong value also the value, unless it may be a password that lacks its quotes.
+/// The parser's own message, preceded by the offending value if that is short and not in the message already.
+/// A value that may be a password without its quotes is never shown.
 fn plain(message: &str, error: &toml::de::Error, text: &str) -> String {
     let shown = error.span().and_then(|span| text.get(span)).unwrap_or_default();
     let line = error.span().and_then(|span| text.get(..span.start)?.rsplit('\n').next()).unwrap_or_default();

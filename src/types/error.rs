@@ -15,7 +15,7 @@ const MAX_TEXT_BYTES: usize = 2048;
 
 /// The longest name for which a similar one is looked up, in bytes.
 const MAX_MISSPELT_BYTES: usize = 128;
-/// Pairs of bytes that are compared for one suggestion: some milliseconds at most.
+/// The most pairs of bytes that are compared for one suggestion, which takes a few milliseconds at most.
 const MAX_COMPARISONS: usize = 1 << 20;
 
 /// The class of a failure. Every interface (gRPC, HTTP, exit codes) maps from this one enum.
@@ -152,7 +152,8 @@ impl Error {
         before.filter(|before| !before.is_transient()).unwrap_or(later)
     }
 
-    /// Whether the answer to a numbered request holds for every retry under the same number.
+    /// Whether this answer holds for every retry of the request. A client numbers its writes, and repeats the
+    /// number in a retry.
     ///
     /// Partitions record final answers alone, and clients retry a request only after an answer that is not
     /// final. A missed deadline is final: the request was given up.
@@ -218,6 +219,7 @@ impl From<CallError> for Error {
     }
 }
 
+/// Cuts a text to [`MAX_TEXT_BYTES`].
 fn bounded(text: Cow<'static, str>) -> Cow<'static, str> {
     if text.len() <= MAX_TEXT_BYTES { text } else { cut(&text, MAX_TEXT_BYTES).into_owned().into() }
 }

@@ -1,4 +1,7 @@
 //! Identifiers. Each is a newtype, so that they cannot be confused.
+//!
+//! The *control group* is the Raft group that replicates the cluster's metadata. A *partition* is a share of
+//! the keys, with a log of entries and a *configuration* that says which nodes hold its replicas.
 
 use std::fmt;
 
@@ -50,7 +53,7 @@ id!(
     SchemaId(u32)
 );
 id!(
-    /// A binding; never reused.
+/// A binding, which ties a model to a map; never reused.
     BindingId(u32)
 );
 id!(
@@ -62,7 +65,7 @@ id!(
     ConnectorId(u64)
 );
 id!(
-    /// A split of a source; never reused.
+/// A split: an ordered part of a source connector's input, such as a file. Never reused.
     SplitId(u64)
 );
 id!(
@@ -102,12 +105,13 @@ id!(
     ConnectorsVersion(u64)
 );
 id!(
-    /// The term of office of a control leader as supervisor. Commands of earlier terms are void.
+/// One period in which a leader of the control group supervises the cluster. Its commands from earlier terms
+/// are rejected.
     SupervisorTerm(u64)
 );
 id!(
-    /// One SDK session, from a block granted in advance; or the
-    /// [scope of an idempotency key](SessionId::of_key).
+/// One session of an SDK client, from a block of ids that the control group has reserved in advance; or the
+/// [scope of an idempotency key](SessionId::of_key).
     SessionId(u64)
 );
 id!(
@@ -122,7 +126,7 @@ id!(
 );
 
 impl SessionId {
-    /// No block that is granted reaches this bit.
+    /// The bit that is set in the ids of idempotency keys. No reserved block of session ids reaches it.
     const KEYED: u64 = 1 << 63;
 
     /// The session that keeps the answers of an idempotency key, from a hash of the key and its scope
@@ -141,6 +145,7 @@ impl Fingerprint {
     /// The fingerprint of a request with this hash. It names the user, so that every replica knows whose
     /// answer it keeps.
     pub fn new(user: KeyUser, hash: u64) -> Self {
+        // The user takes the top 16 bits, and the hash the other 48.
         Fingerprint(u64::from(user.0) << 48 | hash >> 16)
     }
 
@@ -210,17 +215,22 @@ impl fmt::Debug for Digest {
     }
 }
 
-/// The id of a map has 24 bits. The next 7 name a part of the map, and the highest marks a hidden table.
+/// A `MapId` also names the internal tables that belong to a map. The map's own id has the low 24 bits, the
+/// next 7 name a part of the map, and the highest marks a hidden table.
+///
+/// A *window state* is the stored summary of the events of one entity, such as a card. A *section* is one
+/// read from other partitions that the map's writes make, such as of the window states of merchants.
 impl MapId {
     /// The most maps that a cluster ever creates.
     pub const MAX_MAPS: u32 = 1 << 24;
-    /// The count of section numbers. They are never reused, so it bounds the sections of a map, retired ones
-    /// included.
+    /// The number of parts that can name a section; the two highest parts are other tables. Section numbers
+    /// are never reused, so this bounds the sections of a map, retired ones included.
     pub const SECTION_NUMBERS: usize = 125;
     /// The ids from this one on name hidden tables: window states, outboxes, the watermarks of deliveries and
     /// of sources, and the positions of jobs.
     pub const HIDDEN: MapId = MapId(1 << 31);
-    /// The table of the watermarks of all sources. No map has the id 0.
+    /// The table of the watermarks of all sources, the last offsets that a partition has applied. No map has
+    /// the id 0.
     pub const WATERMARKS: MapId = Self::HIDDEN;
     /// The table of the positions of all update jobs.
     pub const JOB_POSITIONS: MapId = MapId(Self::HIDDEN.0 + Self::MAX_MAPS);

@@ -222,7 +222,7 @@ fn decimal(text: &[u8]) -> Option<i64> {
     }
 }
 
-/// The payload of an integer key.
+/// The payload of an integer key. With the sign bit flipped, the big-endian bytes sort as the integers do.
 #[inline]
 fn pack_integer(number: i64) -> [u8; 8] {
     (number.cast_unsigned() ^ (1 << 63)).to_be_bytes()

@@ -35,9 +35,11 @@ const AFFIXES: [&str; 10] =
 /// The index of the only class that a column or a model is named like, in any case and punctuation.
 /// `is_fraud` and `fraud_score` name the class `fraud`, and `not_fraud` does not.
 pub fn named_class(labels: &[impl AsRef<str>], name: &str) -> Option<usize> {
+    // Names and labels are compared as `_is_fraud_` and `_fraud_`, so that only whole words match.
     let delimited = |text: &str| format!("_{}_", word(text).to_lowercase());
     let name = delimited(name);
 
+    // The index of the label that matches, if exactly one does.
     let only = |matches: &dyn Fn(&str) -> bool| {
         let mut named = (0..labels.len()).filter(|at| matches(&delimited(labels[*at].as_ref())));
         let first = named.next()?;
@@ -69,7 +71,8 @@ pub fn positive_class(labels: &[impl AsRef<str>], score: Option<&str>) -> Option
     named.or_else(|| (0..2).find(|at| is_positive(&pair[*at], &pair[1 - at])))
 }
 
-/// A different word of letters, digits and `_` for each label: `AA`, `AA_plus`, `AA_minus`.
+/// Spells each label as a distinct word of letters, digits and `_`, for the names of columns: `AA`, `AA+` and
+/// `AA-` become `AA`, `AA_plus` and `AA_minus`.
 ///
 /// No word depends on the order of the labels. Those that would be the same get a hash of their label.
 pub fn label_words(labels: &[impl AsRef<str>]) -> Vec<String> {

@@ -10,6 +10,7 @@ use super::{Error, Result};
 /// # Errors
 /// `invalid` if the path begins with a scheme and `:/`: path libraries drop the second slash.
 pub fn check_local_path(path: &Path) -> Result<()> {
+    // A single letter is a Windows drive, as in `C:/data`.
     let is_scheme = |text: &str| {
         text.len() > 1 && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(&byte))
     };

@@ -6,8 +6,9 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Identifies the window state of one entity in one section of a map's context. Entities whose hashes collide
-/// share a partition and one sequence of ranks.
+/// Identifies the window state of one entity in one section. A map numbers the reads that its writes make
+/// from other partitions, and each is a *section*. Entities whose hashes collide share a partition and one
+/// sequence of ranks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct WindowKey {
     /// The number of the section.

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fmt, str::FromStr};
 
 use super::{Epoch, Error, Generation, PartitionId, Position, Seq};
 
-/// Stands before each position. Signed tokens do not have it.
+/// The character before each position. It never occurs in the signed part.
 const SEPARATOR: char = '~';
 
 /// A resume token: what a node has signed, and the positions that partitions have reached since.

@@ -3,6 +3,9 @@
 //! Each `Start` call returns a job that runs in the background, on the nodes that hold the rows. The other
 //! calls observe and control a job by its id. `table.rs` gives each request its reply, its grants and its
 //! HTTP route.
+//!
+//! Several jobs concern *windows*: aggregates over the earlier events of an *entity*, such as a card. Writes
+//! read them from the entity's *window state*, a running summary. A *binding* ties a model to a map.
 
 use std::collections::BTreeMap;
 

@@ -2,6 +2,9 @@
 //!
 //! The calls that start, show or control a job all return a [`Job`]. It is one flat struct for all kinds of
 //! jobs, whose JSON omits most fields that do not apply to the kind.
+//!
+//! A *binding* ties a model to a map, and *windows* are aggregates over the earlier events of an entity, such
+//! as a card. [`JobKind`] says what each kind of job does with them.
 
 use std::fmt;
 

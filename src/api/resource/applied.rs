@@ -1,4 +1,5 @@
-//! The result of an apply, the call that creates or changes resources, for one of its resources.
+//! The result of an *apply* for one resource. Apply is the call that creates or changes resources, the
+//! objects that users define, such as maps and users.
 
 use embergrid_types::AccessToken;
 use schemars::JsonSchema;

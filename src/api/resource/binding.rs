@@ -3,6 +3,9 @@
 //! This file has the spec that users write, the status that the cluster reports, and the checks that need
 //! only the spec. Whether the map, the model and the columns exist is checked later, against the catalog (the
 //! cluster's metadata).
+//!
+//! Each definition that a binding has had is a numbered *revision*. A *candidate* is a revision that is tried
+//! beside the one that serves.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -141,6 +144,7 @@ impl BindingSpec {
             rollout.check(self.decision.as_ref())?;
         }
 
+        // Outputs, decision, rule and reasons must each have a column of their own.
         let mut written = BTreeSet::new();
         match self.columns().find(|column| !written.insert(*column)) {
             Some(twice) => Err(SpecError::at("decision")(

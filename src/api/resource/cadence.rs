@@ -31,6 +31,7 @@ impl Cadence {
         let offset_ms = at.map_or(Some(0), time_of_day_ms);
         expect(&format!("{prefix}at"), offset_ms.is_some(), "a time of day in UTC, such as `02:30`")?;
 
+        // With any other interval, such as `7h`, the runs would drift away from the time of day `at`.
         let recurs_daily = DAY_MS % every_ms == 0 || every_ms % DAY_MS == 0;
         expect(
             &every_key,

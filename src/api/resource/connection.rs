@@ -32,8 +32,8 @@ impl Spec for ConnectionSpec {
     const KIND: &'static str = "connection";
     type Status = ConnectionStatus;
 
-    /// Reads `type` first, then the other keys. Serde buffers the table of a tagged enum, and its errors lose
-    /// their lines.
+    /// Reads `type` first, then the other keys. The derived code would buffer the table of this tagged enum,
+    /// and its errors would then lose their line numbers.
     fn from_declaration(declaration: &Declaration<'_>) -> embergrid_types::Result<Self> {
         #[derive(Deserialize)]
         #[serde(rename_all = "snake_case")]
@@ -322,8 +322,8 @@ impl ConnectionSpec {
         }
     }
 
-    /// Whether the splits of a source (here the partitions of a topic) are spread over the nodes, unless the
-    /// source merges them.
+    /// Whether the splits of a source (the ordered parts of its input, here the partitions of a topic) are
+    /// spread over the nodes, unless the source merges them.
     pub fn spreads_splits(&self) -> bool {
         matches!(self, ConnectionSpec::Kafka(_))
     }

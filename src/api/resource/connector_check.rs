@@ -88,6 +88,7 @@ impl ConnectionSpec {
         Error::invalid(format!("a connection of the type `{}` does not support {what}", self.type_name()))
     }
 
+    /// Refuses `key` as unsupported by this type of connection, if it `is_given`.
     fn refuse_if(&self, is_given: bool, key: &str) -> Result<()> {
         if is_given { Err(self.unfit(&format!("`{key}`")).hint("leave it out")) } else { Ok(()) }
     }
@@ -144,6 +145,7 @@ fn check_kafka(kafka: &KafkaConnection) -> Checked<()> {
         expect(&format!("brokers.{index}"), fits, "`host:port`, without a scheme or credentials")?;
     }
 
+    // `ca` also serves the HTTPS of the token endpoint and of the schema registry, so those need no `tls`.
     let token_url = kafka.sasl.as_ref().and_then(|sasl| sasl.token_url.as_deref());
     let may_use_https = token_url.is_some() || kafka.schema_registry.is_some();
     needs("ca", kafka.ca.is_some(), "`tls = true`", kafka.tls || may_use_https)?;
@@ -297,6 +299,8 @@ impl SourceSpec {
 
         let has_avro = self.encoding == Some(Encoding::Avro) || self.key_encoding == Some(KeyEncoding::Avro);
         let has_messages = is_kafka || matches!(connection, ConnectionSpec::Mqtt(_));
+        // Merging by time applies only to an input with several splits (ordered parts), such as the
+        // partitions of a topic.
         let has_one_split = matches!(connection, ConnectionSpec::Mqtt(_) | ConnectionSpec::Postgres(_));
         connection.refuse_if(has_one_split && self.order != Order::Time, "order")?;
         connection.refuse_if(has_one_split && self.idle_wait.is_some(), "idle_wait")?;
@@ -379,6 +383,7 @@ fn check_connector(connection: &str, map: &str, [topic, table, path]: [&Option<S
     )
 }
 
+/// Whether a table is one of those in which PostgreSQL sinks record how far they have written.
 fn is_checkpoint_table(table: &str) -> bool {
     matches!(table.rsplit('.').next(), Some("embergrid_sinks" | "embergrid_sink_marks"))
 }

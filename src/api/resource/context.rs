@@ -1,9 +1,9 @@
 //! The table `context` and the list `computed` of a map's spec.
 //!
 //! Both add columns that the grid fills when a row is written. The *context* is read from other partitions,
-//! in *sections*: the windows of another entity (such as a payment's merchant), or a lookup in another map. A
-//! computed column is an expression over the row itself. A column that a later spec leaves out is *retired*:
-//! stored rows keep its values.
+//! in *sections*: the windows (aggregates over earlier events) of another entity, such as a payment's
+//! merchant, or a lookup in another map. A computed column is an expression over the row itself. A column
+//! that a later spec leaves out is *retired*: stored rows keep its values.
 //!
 //! `check` validates the specs, and turns them into the [`Enrichment`] that the cluster stores.
 //! `ContextSpec::of` and `ComputedSpec::all` convert that back.
@@ -252,6 +252,7 @@ impl Checker<'_> {
         Ok(section)
     }
 
+    /// Checks that `on` names a `bool` label, a column whose value becomes known after the row was scored.
     fn check_on(&self, on: &str) -> Result<()> {
         let column = &self.schema.columns()[self.schema.require(on)?];
         if column.kind == Kind::Bool && self.enrichment.labels.contains(&column.name) {

@@ -45,8 +45,9 @@ impl MapSpec {
 }
 
 impl BindingSpec {
-    /// Replaces its features with a placeholder, and removes its rules and `[reasons]`, because even their
-    /// names would tell a reader how to evade them. Returns whether it had any.
+    /// Replaces the expressions of the model's inputs with a placeholder. Removes the decision rules and
+    /// `[reasons]` entirely, because even their names would tell a reader how to evade them. Returns whether
+    /// anything was withheld.
     pub fn withhold_expressions(&mut self) -> bool {
         if let Some(decision) = &mut self.decision {
             decision.rules.clear();

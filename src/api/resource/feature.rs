@@ -141,6 +141,7 @@ impl FeatureSpec {
                 Windows::One(_) => self.name.clone(),
                 Windows::Several(_) => format!("{}_{window}", self.name),
             };
+            // Only the name is checked here, so any type will do.
             check_column(&Column::new(&name, Kind::I64))?;
             if schema.column(&name).is_some() || features.iter().any(|other| other.name == name) {
                 return Err(Error::invalid(format!("there are two columns `{name}`"))

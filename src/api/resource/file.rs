@@ -150,6 +150,7 @@ pub struct Declaration<'a> {
     document: &'a Document<'a>,
     /// The table of the spec, not deserialized yet.
     spec: Node<'a>,
+    /// Whether the whole document is this one spec.
     is_shorthand: bool,
 }
 
@@ -342,6 +343,7 @@ impl<'a> Parser<'a, '_> {
         T::deserialize(ValueDeserializer::from(node)).map_err(|error| self.document.locate(&error))
     }
 
+    /// Prefixes an error with the position of `offset` in the document.
     fn at(&self, offset: usize, error: Error) -> Error {
         error.within(self.document.position(offset))
     }
@@ -491,6 +493,7 @@ impl<'a> Parser<'a, '_> {
     }
 }
 
+/// Wraps the root table as a node. Its offset 0 stands for the whole document.
 fn table(root: DeTable<'_>) -> Node<'_> {
     Spanned::new(0..0, DeValue::Table(root))
 }

@@ -1,5 +1,5 @@
 //! The table `rolling.latest` of a map's spec, which asks for a second map with the newest event of each
-//! entity.
+//! entity, such as a card.
 //!
 //! `LatestSpec::check` validates what the user has written, and turns it into the [`Latest`] that the
 //! cluster stores. `LatestSpec::of` converts that back.
@@ -46,7 +46,8 @@ impl LatestSpec {
         }
     }
 
-    /// Checks everything but the existence of the columns: only the catalog knows the derived ones.
+    /// Checks everything but the existence of the columns: only the catalog, the cluster's metadata, knows
+    /// those that the grid adds.
     pub(super) fn check(&self, rolling: &RollingSpec) -> Checked<Latest> {
         check_name("map", &self.map).map_err(SpecError::at("rolling.latest.map"))?;
         let columns = self.check_columns(rolling).map_err(SpecError::at("rolling.latest.columns"))?;

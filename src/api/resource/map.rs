@@ -4,6 +4,10 @@
 //! spec, and turns it into a [`MapFile`], the form that the cluster works with. Each error carries the path
 //! of the offending key, so that the parser can name its line. [`MapSpec::of`] converts back, for get and
 //! list. The tables `rolling` and `context` have modules of their own.
+//!
+//! Besides the columns that clients write, a map may have *scores*, which a binding fills from a model, and
+//! *derived* columns, which the grid computes before that. A *label* is a written column whose value becomes
+//! known after the row was scored.
 
 use std::collections::BTreeMap;
 
@@ -377,6 +381,7 @@ fn check_index(key: &KeySpec) -> Result<()> {
     Ok(())
 }
 
+/// Checks a column by itself, and that neither the key nor an `earlier` column has its name.
 fn check_next_column(column: &Column, key: &str, earlier: &[Column]) -> Result<()> {
     if column.name == key {
         return Err(Error::invalid(format!("the column `{key}` has the name of the key"))

@@ -95,6 +95,7 @@ impl RolloutSpec {
 
         // A last step of at most 1 % suggests that the user has written shares, such as 0.05 for 5 %.
         if let Some(last) = self.steps.last()
+// The unit is a hundredth of a percent.
             && (1..=100).contains(&last.0)
         {
             let error = Error::invalid(format!("the rollout would go from {last} of the entities to all"));

@@ -3,6 +3,9 @@
 //!
 //! One flat spec serves all types of targets. The *connection* that it names has the address and the type,
 //! and `connector_check.rs` checks which keys fit that type.
+//!
+//! A sink reads the changes from the *retained log*, the recent entries that each partition keeps. An
+//! *overrun* means that it has fallen behind that log.
 
 use embergrid_base::row::duration;
 use embergrid_types::Result;

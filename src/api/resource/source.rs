@@ -2,7 +2,8 @@
 //!
 //! One flat spec serves all types of systems. The *connection* that it names has the address and the type,
 //! and `connector_check.rs` checks which keys fit that type. A record that cannot be written is kept as a
-//! *dead letter*.
+//! *dead letter*, a row in a separate map. An *event map* is a map whose rows are fixed by their first write,
+//! except for their *labels*: values such as `is_fraud`, which become known later.
 
 use std::{collections::BTreeMap, fmt, str::FromStr};
 

@@ -1,4 +1,5 @@
-//! The resource kind `user`: a name with *grants* (permissions), which clients assume by its access token.
+//! The resource kind `user`: a name with *grants* (permissions). A client acts as that user by presenting its
+//! access token.
 
 use std::collections::BTreeSet;
 

@@ -1,8 +1,9 @@
 //! The table `rolling.verify` of a map's spec.
 //!
-//! It configures the job that computes a map's rolling features again from the stored rows, and reports those
-//! that differ from the served ones. `VerifySpec::check` validates what the user has written, and turns it
-//! into the [`VerifySettings`] that the cluster stores. `VerifySpec::of` converts those back.
+//! It configures the job that computes a map's rolling features (aggregates over earlier events) again from
+//! the stored rows, and reports those that differ from the served ones. `VerifySpec::check` validates what
+//! the user has written, and turns it into the [`VerifySettings`] that the cluster stores. `VerifySpec::of`
+//! converts those back.
 
 use embergrid_base::row::{
     duration,

@@ -2,6 +2,9 @@
 //!
 //! These connectors move records between a map and an external system. Each warning has a text for people,
 //! and a kind from a fixed list, by which metrics and alerts tell them apart.
+//!
+//! A *split* is an ordered part of a source's input, such as a file, and a *dead letter* is a record that a
+//! connector has given up.
 
 use std::fmt;
 

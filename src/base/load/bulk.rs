@@ -33,7 +33,8 @@ pub struct Attempt {
     pub precedence: Precedence,
 }
 
-/// Gives the rows of a batch one admission time, in which they keep their order. `now_us` is cluster time.
+/// Gives the rows of a batch their admission times, at which the grid counts them as known. The times
+/// are consecutive microseconds from `now_us`, which is cluster time, so they preserve the order of the rows.
 pub fn date_batch(batch: &mut [Attempt], now_us: i64) {
     for (attempt, time_us) in batch.iter_mut().zip(now_us..) {
         attempt.precedence.batch_time_us = NonZeroI64::new(time_us);
@@ -46,7 +47,7 @@ pub(super) struct BulkWrite<T> {
     pub(super) keys: Vec<Key>,
     /// The rows that batches are taken from, in order.
     window: Vec<usize>,
-    /// The rows after those.
+    /// The rows after `window`, which have not been considered for a batch yet.
     rest: vec::IntoIter<usize>,
     answers: Vec<Option<Result<T>>>,
     /// The rows with an attempt that timed out, and so may have taken effect.
@@ -56,8 +57,8 @@ pub(super) struct BulkWrite<T> {
     outage: Option<Error>,
 }
 
-/// The entity of a row: its affinity, or else its key. Entities with the same `{tag}` share a placement hash,
-/// so that cannot identify them.
+/// The entity of a row: its affinity (the part of a key that decides its partition), or else its whole key.
+/// The key's placement hash would not do, because entities with the same `{tag}` share it.
 fn entity(key: &Key) -> &[u8] {
     key.affinity().unwrap_or(key.packed())
 }
@@ -65,6 +66,7 @@ fn entity(key: &Key) -> &[u8] {
 impl Sequencer {
     /// `seed` must be random: it keeps the tokens of different writers apart.
     pub(super) fn new(seed: u64) -> Self {
+        // The shift leaves half of the range for counting up, so a token never overflows.
         Sequencer { last_token: seed >> 1, stopped: HashMap::new() }
     }
 
@@ -111,7 +113,8 @@ impl<T> BulkWrite<T> {
         self.rest = order.into_iter();
     }
 
-    /// The first rows without an answer, at most `most`; none at the end. The batch before must have ended.
+    /// The next batch: the first rows without an answer, at most `most` of them. `None` once all rows are
+    /// answered. No earlier batch may still be in flight.
     pub(super) fn next_batch(&mut self, most: usize) -> Option<Vec<Attempt>> {
         let BulkWrite { keys, window, rest, answers, sequencer, outage, .. } = self;
 
@@ -143,7 +146,7 @@ impl<T> BulkWrite<T> {
     /// or if the attempt gets no answer, the row is sent again in a later batch.
     pub(super) fn answer(&mut self, Attempt { row, precedence }: Attempt, answer: Result<T>) -> bool {
         match (&answer, &mut self.sequencer) {
-            // The event may have overtaken its predecessor.
+            // The event may have overtaken its predecessor, so it is sent again.
             (Err(error), _) if error.class == Class::Conflict && precedence.after.is_some() => return false,
             (Err(error), Some(sequencer)) if error.is_transient() => {
                 sequencer.stopped.insert(entity(&self.keys[row]).to_vec(), error.class);

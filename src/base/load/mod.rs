@@ -7,6 +7,11 @@
 //!    [answer](Load::answer);
 //! 3. [records](Load::record) the outcome of each row;
 //! 4. runs the [check for past events](Load::past_events_check), and gets the [report](Load::report).
+//!
+//! Many rows are *events* of an entity, such as the payments of a card. The grid keeps *windows*, aggregates
+//! over each entity's earlier events, so the load must write them in order. Old rows can be loaded as
+//! *history*, which a later *replay* gives its windows and scores. A *label* is a column whose value becomes
+//! known after the row was scored.
 
 mod bulk;
 mod pace;
@@ -117,7 +122,7 @@ pub struct Receipt<'a> {
     pub position: u64,
     /// Its key, and its packed values as they were sent.
     pub row: (&'a Key, &'a [u8]),
-    /// Whether any binding has scored it.
+    /// Whether any binding, which ties a model to the map, has scored it.
     pub has_scores: bool,
     /// The reason for its first null score.
     pub unscored: Option<&'a str>,
@@ -127,9 +132,9 @@ pub struct Receipt<'a> {
     pub overwrote: bool,
     /// Whether it stopped waiting for the earlier rows of its batch that share a window state with it.
     pub unordered: bool,
-    /// Whether a section of its context could not be read.
+    /// Whether a part of its context, the values that a write reads from other partitions, could not be read.
     pub missed: bool,
-    /// Whether a decision is the fallback.
+    /// Whether a decision rule could not be evaluated, so that the row got the fallback outcome.
     pub has_fallback: bool,
     /// The columns that it has corrected after a window counted them.
     pub uncounted: &'a [String],
@@ -157,7 +162,9 @@ pub struct Load<T> {
     is_unordered: bool,
     /// The position and the reason of the unscored row that comes first in the input.
     first_unscored: Option<(u64, String)>,
+    /// The columns that any [`Receipt::uncounted`] has named.
     uncounted: BTreeSet<String>,
+    /// The columns that any [`Receipt::ignored`] has named.
     ignored: BTreeSet<String>,
 }
 
@@ -190,7 +197,8 @@ impl<T> Load<T> {
         &self.plan
     }
 
-    /// Checks and counts a packed row. If its labels get their times, returns the row to send instead.
+    /// Checks and counts a packed row. If it has true labels without a time, and the plan supplies those
+    /// times, returns the completed row to send instead.
     ///
     /// # Errors
     /// A wrong time is a fault of the input: skipping such rows would drop just the true labels, or just the
@@ -248,7 +256,7 @@ impl<T> Load<T> {
         self.pace.fit(bytes / count.max(1));
     }
 
-    /// The key of a queued row. That of an event has its affinity.
+    /// The key of a queued row. For an event, it is completed with the affinity from the row.
     pub fn key(&self, attempt: &Attempt) -> &Key {
         &self.write.keys[attempt.row]
     }
@@ -342,8 +350,8 @@ impl<T> Load<T> {
         self.plan.past.check()
     }
 
-    /// The report of the load into `map`, given whether a replay is under way or the
-    /// [check](Self::past_events_check) has `found` a row.
+    /// The report of the load into `map`. `found` is true if a replay is under way, or if the
+    /// [check for past events](Self::past_events_check) has found a row.
     pub fn report(&self, map: &str, found: Result<bool>) -> LoadReport {
         let place = if self.input == LoadInput::Rows { "position" } else { "line" };
         let unscored_reason =

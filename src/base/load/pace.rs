@@ -19,7 +19,8 @@ const MAX_STALLS: u32 = 20;
 /// The load gives up after this many such batches that were `overloaded`. Each has already waited for the
 /// session's timeout.
 const MAX_OVERLOADS: u32 = 3;
-/// A load crawls once so many batches of one row have missed their deadline: smaller batches cannot help.
+/// The load is reported as crawling once this many batches of a single row have missed their deadline,
+/// because batches cannot shrink any further.
 const LATE_SINGLE_ROWS: u32 = 3;
 const RETRY: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(250));
 

@@ -12,15 +12,17 @@ use embergrid_types::{Class, Key, Result, Timestamp};
 use super::{LoadMode, LoadTarget, plan::millis};
 use crate::row::{CONTEXT, Parameters, RowRef, Schema, enrichment::ContextStatus, with_affinity};
 
-/// The earliest event that a bulk write has added to context windows. The default tracks nothing.
+/// The range of times of the past events that a load has written. The default tracks nothing.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PastEvents {
     /// The schema, and its column of event times.
     rows: Option<(Arc<Schema>, usize)>,
     /// The columns with the times of the events.
     columns: Vec<usize>,
+    /// Whether the rows are loaded as history: they get their windows from a later replay, not as they are
+    /// written.
     is_history: bool,
-    /// Labels from this time on are ignored.
+    /// Labels from this time on are recent enough not to count as past events.
     until: Timestamp,
     /// The time of the earliest event, and the key of its row.
     earliest: Option<(Timestamp, Key)>,
@@ -33,10 +35,12 @@ pub(super) struct PastEvents {
 /// The reads that tell whether rows may lack the past events that a load has written.
 #[derive(Debug)]
 pub enum PastEventsCheck<'a> {
-    /// After labels alone: whether the row of the earliest or of the latest one
+    /// The load has written only labels (values such as `is_fraud`, which become known later) into the past.
+    /// The driver reads the rows of the earliest and of the latest one, and tests whether either
     /// [has its windows](Self::has_windows).
     Rows([&'a Key; 2]),
-    /// After new rows of history: whether any row matches this SQL condition, with these parameters.
+    /// The load has created rows of history. The driver tests whether any row matches this SQL condition,
+    /// with these parameters.
     Scan(String, Parameters),
 }
 
@@ -113,8 +117,8 @@ impl PastEvents {
         Some(PastEventsCheck::Scan(format!("\"{time}\" >= :earliest AND {CONTEXT} <> :pending"), parameters))
     }
 
-    /// The warning, given whether a replay is under way or the [check](Self::check) has `found` a row. A
-    /// writer that may not read gets none.
+    /// The warning for the report. `found` is true if a replay is under way, or if the [check](Self::check)
+    /// has found a row. A writer that lacks the permission to read gets no warning.
     pub(super) fn warning(&self, map: &str, found: Result<bool>) -> Option<String> {
         let (earliest, _) = self.earliest.as_ref()?;
         let advice = "load all history and its labels before the replay: `--no-replay` postpones that";

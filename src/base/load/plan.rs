@@ -75,7 +75,8 @@ impl LoadOptions {
 pub struct LoadTarget<'a> {
     /// The current schema; none for a plain map.
     pub schema: Option<&'a Arc<Schema>>,
-    /// The column of event times, and their allowed lateness; none without `[rolling]`.
+    /// The column of event times, and the map's *lateness*: how far an event may be behind the newest one of
+    /// its entity. None for a map without rolling features.
     pub events: Option<(usize, Duration)>,
     /// The label columns.
     pub labels: &'a [String],
@@ -97,8 +98,10 @@ pub struct LoadPlan {
     order: Option<EventOrder>,
     /// Whether new rows get their context and scores from a replay.
     pub(super) needs_replay: bool,
+    /// Whether the map has labels of any type.
     pub(super) has_labels: bool,
     pub(super) past: PastEvents,
+    /// The time at which the load began.
     started: Timestamp,
     schema: Option<Arc<Schema>>,
     /// The column of event times; none for updates.
@@ -107,7 +110,9 @@ pub struct LoadPlan {
     max_age_ms: Option<i64>,
     /// The labels of type `bool`.
     labels: Vec<BoolLabel>,
+    /// [`LoadOptions::label_delay`] in milliseconds.
     delay_ms: Option<i64>,
+    /// The columns that the grid normally fills, but that the rows of this load may bring.
     writable: Vec<usize>,
 }
 
@@ -178,8 +183,8 @@ impl LoadPlan {
         self.order.as_ref()
     }
 
-    /// Whether the rows are events that become known now, and so take their admission times from their batch.
-    /// Rows of history state when they became known.
+    /// Whether the rows are events that become known now, and so take their admission time (when the grid
+    /// came to know them) from their batch. Rows of history state that time themselves.
     pub fn needs_batch_times(&self) -> bool {
         self.order.is_some() && self.mode != LoadMode::History
     }
@@ -324,6 +329,7 @@ fn check_delay(delay_ms: i64, has_events: bool, has_labels: bool) -> Result<()> 
     }
 }
 
+/// The error for a true label in a row of history that does not say when the label became known.
 fn undated(label: BoolLabel, row: RowRef<'_>) -> Error {
     label.change_without_time(row).hint(
         "history needs the time at which a label became known: add it, or give `--label-delay 7d`, over \

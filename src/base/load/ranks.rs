@@ -12,8 +12,8 @@ use crate::{
     row::{RowRef, Schema},
 };
 
-/// The most rows of a batch that share a window state: one for each rank. The state stays exact if so many
-/// events overtake each other.
+/// The most rows of a batch that may share a window state: one for each value of a rank, which is a `u8`. A
+/// window state stays exact even if this many events overtake each other.
 pub const ORDERED_ROWS: usize = 1 << u8::BITS;
 
 /// The ranks of each row, given the window states that each reads or counts in. A row that shares none gets
@@ -27,6 +27,7 @@ pub fn assign_ranks(batch: u64, rows: &[impl AsRef<[WindowKey]>]) -> Vec<Vec<Bat
     uses.sort_unstable();
     uses.dedup();
 
+    // End the batch before the first row for which some window state has no rank left.
     let same_window = |one: &(WindowKey, usize), other: &(WindowKey, usize)| one.0 == other.0;
     let excess = uses.chunk_by(same_window).filter_map(|uses| Some(uses.get(ORDERED_ROWS)?.1));
     let mut ranks = vec![Vec::new(); excess.min().unwrap_or(rows.len())];

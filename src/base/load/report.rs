@@ -1,4 +1,8 @@
 //! The report that a bulk load returns to its user: how many rows had each outcome, with notes and warnings.
+//!
+//! Old rows may be loaded as *history*. They are stored without scores and without *context* (values read
+//! from other partitions), and get both from a later *replay*. *Windows* are aggregates over the earlier
+//! events of an entity, such as a card.
 
 use embergrid_types::counted;
 use schemars::JsonSchema;
@@ -7,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::{LoadMode, LoadPlan};
 use crate::row::enrichment::LABEL_WITHOUT_ROW;
 
+// The texts of the notes. The first three follow a number of rows.
 const MISSED: &str = "missed a read of their context: `__context` names the sections that are null";
 const FALLBACKS: &str = "got the fallback decision: a rule failed, or read a missing value";
 const EXISTED: &str =

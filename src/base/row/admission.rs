@@ -34,10 +34,12 @@ pub fn check(schema: &Schema, row: RowRef<'_>, writer: Writer) -> Result<()> {
         return Err(outdated_row(&schema.columns()[added]));
     }
 
+    // `meets` is true if the null bitmap has the bit of any required column.
     if schema.required().meets(row.nulls()) {
         return Err(first(schema, |i| row.is_null(i) && !schema.columns()[i].nullable, convert::missing));
     }
 
+    // A missing flag says that a value could not be had, so a flagged column must be null.
     if let Some(at) =
         set_bits(row.missing_flags()).filter_map(|rank| schema.at_slot(rank)).find(|at| !row.is_null(*at))
     {
@@ -66,7 +68,8 @@ pub fn check(schema: &Schema, row: RowRef<'_>, writer: Writer) -> Result<()> {
     })
 }
 
-/// As [`check`] for a client's row of history, which may bring the derived columns `writable`.
+/// Like [`check`], for a row of history: an old row that a client loads, and in which it may set the
+/// generated columns `writable`.
 pub fn check_history(schema: &Schema, row: RowRef<'_>, writable: &[usize]) -> Result<()> {
     check(schema, row, Writer::Grid)?;
     let mut generated = schema.data_columns()..schema.columns().len();
@@ -90,7 +93,7 @@ pub fn outdated_row(added: &Column) -> Error {
     .hint("write the row again; a client that packs rows must fetch the map's schema first")
 }
 
-/// The refusal of the first column at fault.
+/// The error that `refusal` makes for the first column whose index satisfies `at_fault`.
 fn first(schema: &Schema, at_fault: impl Fn(usize) -> bool, refusal: fn(&Column) -> Error) -> Error {
     let found = schema.columns().iter().enumerate().find(|(i, _)| at_fault(*i));
     found.map_or_else(|| Error::internal("no column is at fault"), |(_, column)| refusal(column))

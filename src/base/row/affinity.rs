@@ -38,6 +38,7 @@ pub fn with_affinity(key: Key, row: RowRef<'_>) -> Result<Key> {
 
 /// Refuses a key with another affinity than its row, as [`with_affinity`] does.
 pub fn check_affinity(key: &Key, row: RowRef<'_>) -> Result<()> {
+    // The usual case, a text that equals the key's affinity, needs no copy of the key.
     match row.schema().affinity().map(|at| row.variable_bytes(at)) {
         None => Ok(()),
         Some(Some(text)) if key.affinity() == Some(text) => Ok(()),

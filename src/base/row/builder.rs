@@ -17,7 +17,7 @@ use super::{
 pub struct Builder<'s> {
     schema: &'s Schema,
     writer: Writer,
-    /// The generated columns that a client may set nevertheless.
+    /// Columns that the grid normally fills, but that a client may set in this row.
     writable: &'s [usize],
     time_unit: Option<TimeUnit>,
     /// The offset of the fixed section.
@@ -59,7 +59,7 @@ impl<'s> Builder<'s> {
         self
     }
 
-    /// Lets a client set these generated columns, as a row of history may.
+    /// Lets a client set these generated columns, as it may when it loads old rows as history.
     #[must_use]
     pub fn with_writable(mut self, columns: &'s [usize]) -> Self {
         self.writable = columns;
@@ -131,6 +131,7 @@ impl<'s> Builder<'s> {
         true
     }
 
+    /// The slow path of [`set`](Self::set), which converts the value and makes all errors.
     #[inline(never)]
     fn set_general(&mut self, i: usize, value: Scalar<'_>) -> Result<()> {
         let schema = self.schema;
@@ -212,6 +213,7 @@ impl<'s> Builder<'s> {
         Ok(self.row)
     }
 
+    /// Appends a text or bytes to `row`, and returns their start and end. A null takes no bytes.
     fn append(&mut self, value: Scalar<'_>) -> Result<(usize, usize)> {
         let bytes = match value {
             Scalar::Str(text) => text.as_bytes(),

@@ -1,4 +1,5 @@
-//! Checks that all bulk writes share: files, frames and batches.
+//! Checks of the input that all bulk writes share, whether it is a file, a data frame or a batch. They catch
+//! mistakes that would otherwise silently give wrong scores or lose rows.
 
 use embergrid_types::{Error, Key, KeyRef, Result};
 

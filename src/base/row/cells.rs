@@ -32,6 +32,7 @@ impl Cells<'_> {
         })
     }
 
+    /// The `N` bytes of a column; `None` if it is null, or newer than the row.
     #[inline(always)]
     pub(super) fn bytes<const N: usize>(self, slot: Slot) -> Option<[u8; N]> {
         let bytes = self.fixed.get(slot.at()..slot.at() + N)?.first_chunk()?;
@@ -45,8 +46,9 @@ impl Slot {
         self.kind
     }
 
-    /// Visits the value of this [primitive](Kind::is_primitive) column in each row, with the row's tag. There
-    /// is a loop for each type, so an inlined `visit` does not branch on it.
+    /// Calls `visit` with the value of this [primitive](Kind::is_primitive) column in each row, and with the
+    /// caller's tag `T` for that row. Each type gets a loop of its own, so an inlined `visit` does not branch
+    /// on the type.
     #[inline(always)]
     pub fn scan<'a, T>(
         self,

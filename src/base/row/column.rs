@@ -1,4 +1,7 @@
 //! One column of a schema: its name and type, its constraints, and whether clients or the grid fill it.
+//!
+//! The grid fills two kinds of columns. A *score* is written by a binding, which runs a model on the map's
+//! rows. A *derived* column is computed before that, such as an aggregate over earlier rows.
 
 use embergrid_types::SchemaId;
 use serde::{Deserialize, Serialize};
@@ -24,7 +27,7 @@ pub struct Column {
     /// Whether the grid fills it before the row is scored: a rolling feature, context, a computed column, or
     /// a hidden one.
     pub is_derived: bool,
-    /// Whether its value is the affinity of the row's key.
+    /// Whether its value is the affinity of the row's key, the part that decides the row's partition.
     pub is_affinity: bool,
     /// The schema that introduced it. Set by [`Schema`](super::Schema).
     pub(super) since: SchemaId,

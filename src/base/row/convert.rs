@@ -67,7 +67,7 @@ pub(super) fn narrow(number: f64) -> Option<f32> {
     Some(number as f32).filter(|narrow| narrow.is_finite() || !number.is_finite())
 }
 
-/// An integer beyond `i64`, as the float that a column holds exactly.
+/// Converts an integer beyond `i64`. Only a float column can take it, and only if it holds it exactly.
 pub(super) fn unsigned<'a>(column: &Column, integer: u64) -> Result<Scalar<'a>> {
     let why = match column.kind {
         kind @ (Kind::F32 | Kind::F64) if rounds_integer(kind, integer, integer as f64) => Misfit::Inexact,
@@ -98,6 +98,7 @@ pub(super) fn missing(column: &Column) -> Error {
         .hint(format!("it is {} and not nullable", column.kind))
 }
 
+/// The error for a client that writes a column which the grid fills.
 pub(super) fn generated_written(column: &Column) -> Error {
     if column.is_derived {
         return Error::invalid(format!(
@@ -116,7 +117,9 @@ enum Misfit {
     Type,
     Overflow,
     Fraction,
+    /// A float for an integer column is so large that it may stand for several integers.
     Rounded,
+    /// An integer would be rounded in a float column.
     Inexact,
     Length,
     /// An epoch number without a unit that is implausible as milliseconds, and its likely unit.
@@ -172,7 +175,8 @@ fn timestamp(value: Scalar<'_>, unit: Option<TimeUnit>) -> std::result::Result<T
         (Scalar::F64(number), Some(unit)) => unit.timestamp_f64(number).ok_or(Misfit::Range),
         (Scalar::I64(number), None) => plausible(number),
         (Scalar::F64(number), None) => plausible(number as i64).and(whole(number).map(Timestamp)),
-        // Without a unit, digits may also be a date.
+        // A text of digits is an epoch number only if a unit is given. Without one, it might be a date such
+        // as `20240229120000`.
         (Scalar::Str(text), Some(unit)) if is_integer(text) => {
             text.parse().ok().and_then(|number| unit.timestamp(number)).ok_or(Misfit::Range)
         }

@@ -1,9 +1,10 @@
-//! Changes a packed row in place, to fill in the columns that the grid computes: features, context and
-//! scores.
+//! Changes a packed row in place, to fill in the columns that the grid computes: aggregates over earlier
+//! rows, values read from other partitions, and the scores of models.
 //!
 //! An [`Editor`] also maintains the row's *missing flags*, a bitmap at the end of the
 //! [layout](super::layout). A flag says that a column should have a value that could not be had, which is not
-//! the same as an ordinary null. On a score column it says that the score is stale.
+//! the same as an ordinary null. On a score column it says that the score is *stale*: it was kept although
+//! its inputs have changed.
 
 use embergrid_types::{Error, Result};
 
@@ -88,6 +89,7 @@ impl<'s> Editor<'s> {
 
     #[inline(always)]
     fn set_inlined(&mut self, at: usize, value: &Scalar<'_>) -> Result<()> {
+        // A column that takes every value of its type needs no conversion and no check of its range.
         let Some(slot) = self.schema.slots().get(at).filter(|slot| slot.is_unconstrained) else {
             return self.set_checked(at, *value);
         };
@@ -118,6 +120,7 @@ impl<'s> Editor<'s> {
         }
     }
 
+    /// Sets a column after converting the value to its type and checking its range.
     fn set_checked(&mut self, at: usize, value: Scalar<'_>) -> Result<()> {
         let (Some(column), Some(slot)) = (self.schema.columns().get(at), self.schema.slot(at)) else {
             return Err(Error::invalid(format!(
@@ -128,6 +131,7 @@ impl<'s> Editor<'s> {
         self.set_fitting(slot, convert::fit(column, value, None)?)
     }
 
+    /// Stores a value that is known to fit its column.
     fn set_fitting(&mut self, slot: Slot, value: Scalar<'_>) -> Result<()> {
         match slot.span() {
             Span::Fixed { at, len } => store(&mut self.bytes[self.layout.fixed_at + at..][..len], value),
@@ -257,8 +261,9 @@ pub fn with_known(
     editor.finish()
 }
 
-/// The packed result of an update of `before`. A written column that is null in it is missing if
-/// `takes_missing` says that it has come from a value which `before` lacks.
+/// Carries missing flags over from the row `before` to `after`, the packed result of updating it. A data
+/// column that is null in `after` is flagged if `takes_missing` says that its value has come from one that
+/// `before` lacks.
 ///
 /// # Errors
 /// `invalid` if the row gets too long.

@@ -1,4 +1,5 @@
-//! The checked definition of what the grid adds to a row beside its rolling features:
+//! The checked definition of what the grid adds to a row beside its rolling features (aggregates over the
+//! earlier events of the row's own entity, such as a card):
 //!
 //! - *labels*: columns whose values become known only after the row was scored, such as `is_fraud`;
 //! - *context*: values that a write reads from other partitions. Each read is a [`Section`];
@@ -41,12 +42,13 @@ pub struct Enrichment {
     /// The longest wait of a write for its reads, and again for the delivery of its events, in milliseconds.
     pub deadline_ms: u32,
     /// The sections of the context, in the order in which they were added. Retired ones keep their places,
-    /// because the index of a section names its window states.
+    /// because the index of a section identifies its window states, the stored summaries of its entities'
+    /// events.
     pub sections: Vec<Section>,
     /// The computed columns.
     pub computed: Vec<Computed>,
-    /// Window features that were added after this schema await their backfill, and are null in new rows. Set
-    /// by the catalog.
+    /// Window features that were added after this schema version are null in new rows until their *backfill*,
+    /// the job that computes them from the stored rows. Set by the catalog, the cluster's metadata.
     pub ready: SchemaId,
     /// For each window feature that was added after rows had expired, by name: the latest event time among
     /// those rows. The feature is missing while its window reaches back to that time. Set by the catalog.
@@ -138,7 +140,8 @@ impl Enrichment {
         self.active().filter_map(|(_, section)| section.lookup())
     }
 
-    /// Whether one of its active lookups reads all that `asked` reads, and for as many rows.
+    /// Whether an active lookup covers `asked`: it has the same name, map and key, copies at least the same
+    /// columns, and is static if `asked` is.
     pub fn has_lookup(&self, asked: &Lookup) -> bool {
         self.lookups().any(|known| {
             (&known.name, &known.map, &known.key) == (&asked.name, &asked.map, &asked.key)
@@ -162,8 +165,8 @@ impl Enrichment {
         self.computed.iter().filter(|column| !column.is_retired)
     }
 
-    /// When the last column was added or revived, in the order of schemas. A revival may be later than the
-    /// present `schema`.
+    /// The schema version at which a column was last added or revived. After a revival, it may be later than
+    /// the id of `schema`.
     pub fn level(&self, schema: &Schema) -> SchemaId {
         let features = self.features().map(|feature| feature.revived_at);
         let lookups = self.sections.iter().filter_map(Section::lookup).map(|lookup| lookup.revived_at);
@@ -272,7 +275,8 @@ impl Windows {
         (&self.entity, &self.read_by, &self.on) == (&other.entity, &other.read_by, &other.on)
     }
 
-    /// Its features with the settings of the map's own.
+    /// This section's features as a [`Rolling`], with the time column and the other settings of `own`, the
+    /// map's own rolling features.
     pub fn rolling(&self, own: &Rolling) -> Rolling {
         Rolling { time: own.time.clone(), features: self.features.clone(), latest: None, ..*own }
     }

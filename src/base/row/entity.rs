@@ -6,7 +6,8 @@ use embergrid_types::{Error, Key, KeyError, KeyRef, Result, shown_name};
 
 use super::{Kind, Scalar};
 
-/// The key of the window state of an entity; none for null, and for a type that no entity has.
+/// The key under which an entity's window state, the summary of its events, is stored. None for null, and for
+/// a type that cannot identify an entity.
 ///
 /// # Errors
 /// Fails if the value is too long for a key.
@@ -41,8 +42,9 @@ pub fn format_entity(kind: Kind, bytes: &[u8]) -> String {
     if kind == Kind::Bytes { STANDARD.encode(bytes) } else { String::from_utf8_lossy(bytes).into_owned() }
 }
 
-/// Refuses an affinity that is no value of the entity `name`, which is of type `kind`. Affinities are
-/// compared as text, so an integer has one spelling: `17.0` and `017` would find nothing of `17`.
+/// Refuses an affinity (the entity's value within a key) that is not a valid value of the entity `name`,
+/// whose type is `kind`. Affinities are compared as text, so an integer must have its one canonical spelling:
+/// `17.0` and `017` would not find the rows of `17`.
 pub fn check_entity(name: &str, kind: Kind, affinity: &[u8]) -> Result<()> {
     let is_decimal = match affinity {
         [b'0'] => true,

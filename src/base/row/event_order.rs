@@ -1,6 +1,8 @@
-//! The order in which a bulk write admits the events of a map with rolling features: by event time, then key.
+//! The order in which a bulk write sends the rows of a map with rolling features: by event time, then key.
+//! Such features aggregate the earlier events of a row's entity, such as a card, so the order changes their
+//! values.
 //!
-//! History that states its admission times (when the grid came to know each row), as an export does, is
+//! Old rows that state their admission times (when the grid came to know each row), as an export does, are
 //! sorted by those instead. Events that arrived late the first time then arrive late again.
 
 use std::{collections::HashMap, sync::Arc};
@@ -46,8 +48,8 @@ impl EventOrder {
     }
 }
 
-/// The indices of rows in the order of their sort keys. Rows with equal keys keep their order whatever their
-/// times, so that the first is the event.
+/// The indices of rows in the order of their sort keys. Rows with the same key keep their order whatever
+/// their times, because the first write of a key is the one that counts as the event.
 pub fn event_order(rows: &[SortKey]) -> Vec<usize> {
     let mut latest = HashMap::with_capacity(rows.len());
     let mut sorted = Vec::with_capacity(rows.len());

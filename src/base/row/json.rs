@@ -1,9 +1,9 @@
 //! The JSON form of values and rows.
 //!
 //! Integers and finite floats are numbers; `NaN`, `Infinity` and `-Infinity` are strings. Bytes are base64,
-//! vectors are arrays, and timestamps are RFC 3339 (epoch numbers are accepted on input). For JavaScript,
-//! which has no 64-bit integers in JSON, input may have an integer as a string: any in a column of integers,
-//! and one from 2^53 on in a float.
+//! vectors are arrays, and timestamps are RFC 3339 (epoch numbers are accepted on input). JavaScript has no
+//! 64-bit integers in JSON, so input may give an integer as a string. An integer column accepts any integer
+//! in that form, and a float column those from 2^53 on.
 
 use std::{borrow::Cow, fmt::Display};
 
@@ -100,6 +100,7 @@ pub fn special(text: &str) -> Option<f64> {
 
 /// Sets column `i` from a JSON value.
 pub fn set(builder: &mut Builder<'_>, i: usize, value: &Value) -> Result<()> {
+    // For an index out of range, the builder makes the error.
     let Some(column) = builder.schema().columns().get(i) else { return builder.set(i, Scalar::Null) };
     match (column.kind, value) {
         (_, Value::Null) => builder.set(i, Scalar::Null),
@@ -168,7 +169,7 @@ fn mistyped(column: &Column, what: &str) -> Error {
     Error::invalid(format!("the column `{}` is {}, not {what}", column.name, column.kind))
 }
 
-/// The rolling features of a row as a JSON object.
+/// The derived columns of a row (see [`RowRef::features`]) as a JSON object.
 pub fn features_to_json(row: RowRef<'_>) -> Value {
     row.features().map(|(name, value)| (name, scalar_to_json(value))).collect()
 }

@@ -19,9 +19,9 @@ use super::{
 /// Packs the text of a JSON object. A column that is left out is null. Bare `NaN` and `Infinity` are read as
 /// by [`parse_json`](super::parse_json).
 ///
-/// A member that is not a column is offered to `other` as a [`Shallow`](super::Shallow) value, possibly
-/// twice, and refused with the nearest name unless that returns true. `time_unit` is that of
-/// [`Builder::with_time_unit`].
+/// A member that is not a column is offered to `other` as a [`Shallow`](super::Shallow) value. Unless `other`
+/// returns true, the row is refused, with the nearest column name as a hint. A text with bare words is parsed
+/// twice, so `other` may see a member twice. `time_unit` is that of [`Builder::with_time_unit`].
 pub fn read_json(
     schema: &Schema,
     time_unit: Option<TimeUnit>,
@@ -70,7 +70,9 @@ pub fn read_partial_json(
     parsed.map_err(|error| not_an_object(&error))?
 }
 
-/// The outer error is one of syntax, the inner one a row that does not fit the schema.
+/// Parses the text once. Members for which `is_skipped` is true are ignored, and `named` collects the columns
+/// that the object names. The outer error is one of syntax, and the inner one a row that does not fit the
+/// schema.
 fn read(
     builder: Builder<'_>,
     text: &[u8],
@@ -98,6 +100,7 @@ fn not_an_object(error: &serde_json::Error) -> Error {
 /// A serde visitor that sets a column for each member of a JSON object.
 struct RowReader<'a> {
     builder: Builder<'a>,
+    /// Detects integers beyond 64 bits that the parser has rounded to floats.
     wide: WideIntegers<'a>,
     other: &'a mut dyn FnMut(&str, Value) -> bool,
     is_skipped: Option<&'a dyn Fn(&str) -> bool>,

@@ -18,7 +18,8 @@ const BARE_WORDS: [(&[u8], &[u8]); 3] =
 /// 2^63. An integer of a lesser magnitude is parsed as an integer.
 pub(super) const MIN_WIDE: f64 = 9_223_372_036_854_775_808.0;
 
-/// Parses JSON as Python writes it, too: a bare `NaN` is null, and a bare `Infinity` is that string.
+/// Parses JSON, and also accepts Python's bare words: `NaN` is read as null, and `Infinity` as the string
+/// `"Infinity"`.
 pub fn parse_json<T: DeserializeOwned>(text: &[u8]) -> serde_json::Result<T> {
     with_bare_words(text, |text| serde_json::from_slice(text))
 }

@@ -1,9 +1,9 @@
 //! The columns of a label of type `bool`, and the times at which it has changed.
 //!
 //! A label, such as `is_fraud`, becomes known only after its row was scored, and may be taken back later.
-//! Windows may count it only while it was known to be true, so the row also stores when it changed: the
-//! latest change in `is_fraud_at`, and all changes in `is_fraud_changes` (protocol rule 66). This module
-//! parses and checks those times.
+//! Windows (aggregates over earlier rows) may count it only while it was known to be true, so the row also
+//! stores when it changed: the latest change in `is_fraud_at`, and all changes in `is_fraud_changes`
+//! (protocol rule 66). This module parses and checks those times.
 
 use embergrid_types::{Error, Result, Timestamp, shown_name};
 
@@ -81,8 +81,8 @@ impl BoolLabel {
         if changes.0.is_empty() { Ok(None) } else { Ok(Some(changes)) }
     }
 
-    /// Refuses the changes that a written row lists, unless they end with its label and with the time
-    /// `stated`.
+    /// Checks the changes that a written row lists: they must leave the label with the row's value, and the
+    /// last one must be at the time `stated`, if that is given.
     pub fn check_listed(self, row: RowRef<'_>, listed: &Changes, stated: Option<Timestamp>) -> Result<()> {
         let [label, time, changes] = self.columns().map(|at| name(row, at));
         if listed.is_true() != self.is_true(row) {

@@ -1,4 +1,5 @@
-//! The checked definition of `[rolling.latest]`: a second map with one row for each entity.
+//! The checked definition of the table `[rolling.latest]` in a schema file. It asks for a second map with one
+//! row for each entity (the subject of events, such as a card), which the grid keeps up to date.
 
 use serde::{Deserialize, Serialize};
 

@@ -10,7 +10,8 @@
 //! ```
 //!
 //! A *missing flag* says that the value of a column is [missing](super::RowRef::is_missing), or in a score
-//! column, that it is [stale](super::RowRef::is_stale).
+//! column, that it is [stale](super::RowRef::is_stale). A missing value should be there but could not be had,
+//! and a stale score was kept although its inputs have changed.
 //!
 //! A column's *slot* is its rank by (schema that introduced it, index in the schema). An evolved schema only
 //! appends slots, so the sections of an older row are prefixes of the newer layout's: a row is read with
@@ -52,6 +53,7 @@ impl Layout {
         [self.offsets_at - self.fixed_at, (self.variable_at - self.offsets_at) / 4].map(|end| end as u32)
     }
 
+    /// The number of elements of the variable section. Each has an offset of 4 bytes.
     pub(super) fn variables(&self) -> usize {
         (self.variable_at - self.offsets_at) / 4
     }
@@ -61,8 +63,10 @@ impl Layout {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Slot {
     pub(super) kind: Kind,
+    /// The column's place in slot order.
     rank: u16,
-    /// Whether the column takes null and every value of its type.
+    /// Whether the grid fills the column, and it takes null and every value of its type. Writing it then
+    /// needs no check.
     pub(super) is_unconstrained: bool,
     /// The offset in the fixed section, or the index in the variable section.
     at: u32,
@@ -162,6 +166,7 @@ pub(super) fn slot_bit(bitmap: &[u8], slot: Slot) -> Option<bool> {
 pub(super) fn next_bit(bitmap: &[u8], mut from: usize, value: bool) -> usize {
     while let Some(&byte) = bitmap.get(from / 8) {
         match (if value { byte } else { !byte }) >> (from % 8) {
+            // The rest of this byte has no such bit: go on at the start of the next byte.
             0 => from = (from | 7) + 1,
             bits => return from + bits.trailing_zeros() as usize,
         }

@@ -29,8 +29,8 @@ impl KeySearch {
         Some(KeySearch(wanted.collect())).filter(|lookup| !lookup.0.is_empty())
     }
 
-    /// Takes the key of a stored row. One without an affinity is the wanted key itself, whatever other rows
-    /// have its id.
+    /// Records the key of a stored row. A stored key without an affinity is an exact match, and wins over all
+    /// other rows with the same id.
     pub fn offer(&mut self, stored: Key) -> Result<()> {
         let Some(found) = self.0.get_mut(&Key::new(stored.payload(), None)?) else { return Ok(()) };
         if *found == Found::Absent || stored.affinity().is_none() {

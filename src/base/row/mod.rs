@@ -1,9 +1,9 @@
 //! Schemas, and the packed rows that they describe.
 //!
-//! A [`Schema`] names and types the columns of a feature map. A row travels, is stored and is scored in one
-//! packed form (see [`RowRef`] for the layout): reading a column is a bounds-checked load, with no parsing.
-//! Rows are made by a [`Builder`], or from JSON ([`read_json`]), a struct ([`to_row`]) or a file's cells
-//! ([`text`]).
+//! A [`Schema`] names and types the columns of a feature map, a map whose values are rows and not opaque
+//! bytes. A row travels, is stored and is scored in one packed form (see [`RowRef`] for the layout): reading
+//! a column is a bounds-checked load, with no parsing. Rows are made by a [`Builder`], or from JSON
+//! ([`read_json`]), a struct ([`to_row`]) or a file's cells ([`text`]).
 
 mod admission;
 mod affinity;
@@ -75,6 +75,10 @@ pub use schema::Schema;
 pub use ser::{to_row, to_row_into};
 pub use shallow::{Depth, Shallow};
 
+// The hidden columns, in which the grid keeps its bookkeeping. *Rolling features* and *windows* are
+// aggregates over earlier events, *context* is what a write reads from other partitions, and a *label* is a
+// value that becomes known after the row was scored.
+
 /// The column of a map with rolling features that holds the version of a row's first write.
 pub const CREATED: &str = "__created";
 /// The column of a map with rolling features that holds the cluster time at which a row was admitted, in
@@ -84,14 +88,14 @@ pub const ADMITTED: &str = "__admitted_us";
 pub const LABELS_ADMITTED: &str = "__labels_admitted_us";
 /// The column of a map with context that holds the [status](enrichment::ContextStatus) of a row's context.
 pub const CONTEXT: &str = "__context";
-/// The column of a map with context that tells a backfill which sections a row has been counted in, and which
-/// it has read.
+/// The column of a map with context that records the progress of a backfill, the job that computes added
+/// features for stored rows: which sections of the context have counted the row, and which it has read.
 pub const BACKFILL: &str = "__backfill";
 /// The column of an event map that holds the time of a row's latest correction. It is null in a row that was
 /// never corrected.
 pub const CORRECTED: &str = "__corrected";
-/// The column of a map with windows over labels that tells a reversal whether a window state is old enough to
-/// have its label.
+/// The column of a map with windows over labels that is read when a label is taken back. It tells whether the
+/// summary of an entity's events is old enough to have counted that label.
 pub const LABELS_SENT: &str = "__labels_sent";
 /// The prefix of the column that says whose row the value of a `first`, `last` or `sequence` came from. The
 /// feature's name follows.

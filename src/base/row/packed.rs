@@ -40,8 +40,8 @@ impl<'a> RowRef<'a> {
         Ok(row)
     }
 
-    /// Takes bytes that [`RowRef::new`] or a [`Builder`](super::Builder) has seen. Fails only if they were
-    /// written under a schema that `schema` does not read.
+    /// Takes bytes that [`RowRef::new`] has validated, or a [`Builder`](super::Builder) has made. Fails only
+    /// if they were written under a schema that `schema` does not read.
     #[inline]
     pub fn trusted(schema: &'a Schema, bytes: &'a [u8]) -> Result<Self> {
         let id = written_under(bytes).ok_or_else(|| malformed("it is shorter than its header"))?;
@@ -79,8 +79,8 @@ impl<'a> RowRef<'a> {
         self.lacks(i) || self.float(i).is_some_and(f64::is_nan)
     }
 
-    /// Whether column `i` should have a value that could not be had: it is marked, newer than the row, or a
-    /// score that is absent.
+    /// Whether column `i` should have a value that could not be had: its missing flag is set, it is newer
+    /// than the row, or it is a null score.
     ///
     /// Such a column reads as null, or as a substitute, such as the result of `coalesce` in a computed
     /// column.
@@ -251,6 +251,7 @@ impl<'a> RowRef<'a> {
         self.bytes.get(self.layout.variable_at + variable.unwrap_or(0)..).unwrap_or_default()
     }
 
+    /// Whether the missing flag of a column is set.
     #[inline]
     fn is_marked(&self, slot: Slot) -> bool {
         slot_bit(self.missing_flags(), slot).unwrap_or(false)
@@ -319,6 +320,7 @@ impl<'a> RowRef<'a> {
     /// one.
     #[inline]
     fn are_empty(&self, ranks: Range<usize>) -> Option<bool> {
+        // `start..end` are bytes of the fixed section, and `first..last` elements of the variable one.
         let [start, first] = self.schema.start_of(ranks.start)?;
         let [end, last] = self.schema.start_of(ranks.end)?;
         let offset = |index: usize| index.checked_sub(1).map_or(Some(0), |before| self.end_of(before));
@@ -351,6 +353,7 @@ impl<'a> RowRef<'a> {
         }
     }
 
+    /// The error for the column with this rank. `how` says what is wrong with it.
     #[cold]
     fn wrong(&self, rank: usize, how: &str) -> Error {
         let column = self.schema.at_slot(rank).and_then(|at| self.schema.columns().get(at));
@@ -369,6 +372,7 @@ fn malformed(why: &str) -> Error {
     Error::invalid(format!("the bytes are not a row: {why}"))
 }
 
+/// The error for a row of the schema version `id`, which `schema` cannot read.
 #[cold]
 fn unread(schema: &Schema, id: SchemaId) -> Error {
     Error::internal(format!("the row was written under schema {id}; the map has schema {}", schema.id()))

@@ -23,7 +23,8 @@ pub struct Patch {
     pub assigned: Vec<u8>,
     /// A packed row with their values. Its other columns are ignored.
     pub values: Vec<u8>,
-    /// Whether it is a correction, which may change the fixed columns of an event.
+    /// Whether it is a correction. The columns of an event are otherwise fixed by its first write, except for
+    /// its labels (values that become known later).
     pub corrects: bool,
 }
 
@@ -69,6 +70,7 @@ impl Patch {
             builder.set(at, if self.assigns(schema, at) { values.value(at) } else { row.value(at) })?;
         }
 
+        // A value that the row lacked stays flagged as missing, unless the patch assigns it.
         keep_missing(row, builder.finish()?, |at| row.lacks(at) && !self.assigns(schema, at))
     }
 
@@ -91,7 +93,8 @@ fn check_assignment(column: &Column, is_null: bool) -> Result<()> {
     if is_null && !column.nullable { Err(convert::missing(column)) } else { Ok(()) }
 }
 
-/// The warnings for the columns that replies name as `uncounted` and as `ignored`.
+/// The warnings for the columns that the reply to a write names as [`uncounted`](uncounted_warning) and as
+/// [`ignored`](ignored_warning).
 pub fn write_warnings<'a>(
     uncounted: &'a [String],
     ignored: &'a [String],
@@ -112,7 +115,8 @@ pub fn ignored_warning(column: &str) -> String {
     )
 }
 
-/// The warning for a correction of a column that windows have counted.
+/// The warning for a correction of a column whose old value windows (aggregates over earlier events) have
+/// already counted.
 pub fn uncounted_warning(column: &str) -> String {
     format!(
         "windows have counted the old values of `{column}`: a rebuild repairs the live windows, and a \
@@ -123,7 +127,9 @@ pub fn uncounted_warning(column: &str) -> String {
 /// Makes the patches of one map from rows that lack columns.
 #[derive(Clone, Debug)]
 pub struct Patcher {
+    /// The map's schema.
     whole: Arc<Schema>,
+    /// The same with every column nullable.
     partial: Arc<Schema>,
 }
 
@@ -142,8 +148,9 @@ impl Patcher {
         &self.partial
     }
 
-    /// The patch that sets these columns, by index, to their values in a packed row; and its key. A value of
-    /// the affinity column is not set: it completes the key.
+    /// Makes the patch that sets `columns`, given by index, to their values in the packed row `values`, and
+    /// returns it with its key. The affinity column is a part of the key, so a value for it completes the key
+    /// and is not set.
     ///
     /// # Errors
     /// Those of [`Patch::check`] and [`with_affinity`].

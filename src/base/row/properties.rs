@@ -65,6 +65,7 @@ proptest! {
     fn json_keeps_every_value(values in values(&schema())) {
         let schema = schema();
         let mut values = values;
+// The columns from 10 on are scores, which a client may not write.
         values[10..].fill_with(|| Owned::Null);
         let bytes = pack(&schema, &values);
         let text = serde_json::to_vec(&RowRef::new(&schema, &bytes).unwrap()).unwrap();

@@ -21,7 +21,8 @@ pub const DEFAULT_KEEP: u32 = 64;
 /// The greatest `keep`.
 pub const MAX_KEEP: u32 = 100_000;
 
-/// The rolling features of a map. Their entity is the affinity of its keys.
+/// The rolling features of a map. Their entity is the affinity of its keys, the column that decides a row's
+/// partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rolling {
     /// The column that holds the event time.
@@ -80,7 +81,7 @@ pub struct Feature {
     /// Whether it is no longer computed. Its column stays.
     #[serde(default)]
     pub is_retired: bool,
-    /// If it takes up the column of a retired feature: when it was added, in the order of schemas.
+    /// The schema version at which it was added, if it reuses the column of a retired feature.
     #[serde(default)]
     pub revived_at: Option<SchemaId>,
 }
@@ -197,7 +198,7 @@ impl Rolling {
 }
 
 impl Feature {
-    /// When it was added, in the order of schemas; none if `schema` lacks its column.
+    /// The schema version at which it was added or revived; none if `schema` lacks its column.
     pub fn level(&self, schema: &Schema) -> Option<SchemaId> {
         self.revived_at.or_else(|| Some(schema.named(&self.name)?.since()))
     }

@@ -8,8 +8,8 @@ use embergrid_types::{Error, Result};
 
 use super::Kind;
 
-/// Up to this magnitude an integer is a quantity, which an `f32` rounds like any other number: JavaScript and
-/// many CSV writers give whole floats no decimal point. Beyond, it is likely an id.
+/// Below this magnitude an integer is taken for a quantity, which an `f32` may round like any other number:
+/// JavaScript and many CSV writers omit the decimal point of a whole float. A larger one is likely an id.
 const MAX_QUANTITY: u64 = 1 << f64::MANTISSA_DIGITS;
 
 pub(super) const HINT: &str =

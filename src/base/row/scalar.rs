@@ -128,6 +128,7 @@ impl<'a> Scalar<'a> {
 }
 
 fn truncate(value: f64) -> i64 {
+    // 2^63, the first float that does not fit.
     const LIMIT: f64 = 9_223_372_036_854_775_808.0;
     if (-LIMIT..LIMIT).contains(&value) { value as i64 } else { i64::MIN }
 }

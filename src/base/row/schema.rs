@@ -1,4 +1,5 @@
-//! The schema of a feature map: its named, typed columns, and where each lies in a packed row.
+//! The schema of a feature map, whose values are rows: its named, typed columns, and where each lies in a
+//! packed row.
 //!
 //! A column has an *index*, its place in the list that users see, and a *slot*, its place in the packed row.
 //! A new column may get any index, but always gets a slot after the existing ones. So rows of older schema
@@ -25,11 +26,11 @@ use super::{
 pub struct Schema {
     id: SchemaId,
     columns: Vec<Column>,
-    /// Columns in the [order of their names](name_order).
+    /// The indices of the columns in the [order of their names](name_order).
     by_name: Vec<u16>,
     /// The slot of each column.
     slots: Vec<Slot>,
-    /// Columns by slot.
+    /// The indices of the columns in slot order. A place in that order is called a *rank*.
     by_slot: Vec<u16>,
     /// One for each ancestor, oldest first, and the schema's own.
     layouts: Vec<Layout>,
@@ -37,6 +38,7 @@ pub struct Schema {
     required: SlotSet,
     /// Columns that the grid fills.
     generated: SlotSet,
+    /// The index of the column that is part of the key, and decides a row's partition.
     affinity: Option<usize>,
     /// Columns with a range.
     ranged: Vec<u16>,
@@ -106,7 +108,8 @@ impl Schema {
             return Err(Error::invalid("the schema adds no column"));
         }
 
-        // The old columns fill the places of old columns in their former order.
+        // The old columns may be listed in any order. Put them back into their former one, and leave the new
+        // columns where they are.
         for (column, old) in columns.iter_mut().filter(|column| column.since != id).zip(&self.columns) {
             column.clone_from(old);
         }
@@ -242,6 +245,7 @@ impl Schema {
         &self.texts
     }
 
+    /// The first few names of columns, for a hint.
     fn listing(&self) -> String {
         const SHOWN: usize = 12;
         let mut names: Vec<_> =
@@ -370,6 +374,7 @@ fn validate(column: &Column) -> Result<()> {
     }
 }
 
+/// Refuses a column that an evolved schema defines differently.
 fn same(old: &Column, new: &Column) -> Result<()> {
     if old == new {
         return Ok(());
@@ -409,6 +414,7 @@ fn lay_out(
         order.iter().copied().zip(in_order.iter().map(|(slot, _)| *slot)).collect();
     by_column.sort_by_key(|(at, _)| *at);
 
+    // The layout of a schema version is the one that ends with the last column that it added.
     let mut layouts = Vec::from_iter(keys_only.map(|id| Layout::new(id, 0, 0, 0)));
     for (at, (_, layout)) in order.iter().zip(in_order) {
         let layout = Layout { schema: column(at).since, ..*layout };
@@ -420,6 +426,7 @@ fn lay_out(
     (by_column.into_iter().map(|(_, slot)| slot).collect(), layouts)
 }
 
+/// The indices of the columns that satisfy `member`.
 fn listed(columns: &[Column], member: fn(&Column) -> bool) -> Vec<u16> {
     (0..columns.len() as u16).filter(|at| member(&columns[usize::from(*at)])).collect()
 }

@@ -1,5 +1,8 @@
 //! The definition of a map after it was parsed and checked. The syntax that users write is
 //! `resource::map::MapSpec`.
+//!
+//! A *plain map* holds opaque bytes, and a *feature map* has rows with typed columns. The *catalog*, the
+//! cluster's metadata, creates the map from this definition.
 
 use embergrid_types::{Error, KeyKind, Result, SchemaId, is_deceptive, shown_name};
 use schemars::JsonSchema;
@@ -16,7 +19,7 @@ pub struct MapFile {
     pub key_name: Option<String>,
     /// The type of the keys; `None` for a plain map that accepts any.
     pub key_kind: Option<KeyKind>,
-    /// Whether its rows are indexed by their affinity.
+    /// Whether its rows are indexed by their affinity, the column that decides their partition.
     #[serde(default)]
     pub has_affinity_index: bool,
     /// A feature map's columns, under schema id 0 until the catalog gives one; `None` for a plain map.
@@ -24,10 +27,10 @@ pub struct MapFile {
     /// The policy for writes at the memory limit.
     #[serde(default)]
     pub when_full: WhenFull,
-    /// Whether the map holds events even without rolling features.
+    /// Whether the rows are events, which their first write fixes, even without rolling features.
     #[serde(default)]
     pub events: bool,
-    /// The rolling features. The catalog adds their columns to the schema.
+    /// The rolling features: aggregates over earlier events. The catalog adds their columns to the schema.
     #[serde(default)]
     pub rolling: Option<Rolling>,
     /// The labels, the context and the computed columns. The catalog adds their columns to the schema.

@@ -11,6 +11,7 @@ use super::{
 /// Sets column `i` from a cell: empty is null; bools are `true`, `false`, `1` or `0`; timestamps RFC 3339 or
 /// epoch numbers; bytes base64; vectors JSON arrays.
 pub fn set_text(builder: &mut Builder<'_>, i: usize, cell: &str) -> Result<()> {
+    // For an index out of range, the builder makes the error.
     let Some(column) = builder.schema().columns().get(i) else { return builder.set(i, Scalar::Null) };
     if cell.is_empty() {
         return builder.set(i, Scalar::Null);

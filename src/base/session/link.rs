@@ -15,9 +15,9 @@ pub struct LinkId(pub usize);
 #[derive(Debug)]
 pub(super) struct Link {
     pub(super) node: NodeId,
-    /// Whether there is a stream on which the node has answered `hello`.
+    /// Whether there is a stream on which the node has answered the session's first message, its `Hello`.
     pub(super) is_open: bool,
-    /// The send queue: tags of operations.
+    /// The send queue. It holds tags, the indices of operations in the session's table.
     pub(super) queue: VecDeque<u32>,
     /// Holds writes back while the node is busy, so that they leave in larger frames.
     pub(super) window: Window,

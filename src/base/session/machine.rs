@@ -35,7 +35,7 @@ pub struct Session<O> {
     pub(super) numbers: RequestNumbers,
     pub(super) identity: Option<Identity>,
     pub(super) links: Slab<Link>,
-    /// Tags of queued operations that have no link to leave over.
+    /// The tags of queued operations for which no link is available at the moment.
     pub(super) unrouted: VecDeque<u32>,
     pub(super) topology: Option<Topology>,
     /// By partition: the link to the primary's node.
@@ -62,6 +62,7 @@ pub(super) struct Unanswered<O> {
     pub(super) caller: Option<Caller>,
     pub(super) deadline_us: u64,
     pub(super) state: State,
+    /// The number of its delayed retries, which determines the next backoff.
     pub(super) retries: u32,
     /// The last answer that was not final.
     pub(super) refusal: Option<Box<Error>>,
@@ -70,8 +71,9 @@ pub(super) struct Unanswered<O> {
 }
 
 impl<O: Operation> Unanswered<O> {
-    /// The caller's error when the operation is given up. Only `unavailable` and `deadline` admit that a
-    /// write may have taken effect.
+    /// The caller's error when the operation is given up. Only `unavailable` and `deadline` tell a caller
+    /// that a write may have taken effect, so any other `cause` becomes `unavailable` if an attempt is in
+    /// doubt.
     pub(super) fn failure(&self, cause: Error) -> Error {
         let admits_doubt = matches!(cause.class, Class::Unavailable | Class::Deadline);
         if admits_doubt || !self.is_in_doubt || !self.op.is_write() {

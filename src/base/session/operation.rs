@@ -1,4 +1,5 @@
-//! Operations and their answers, as the session sees them.
+//! Operations and their answers, as a client's session sees them. The session only routes and retries
+//! operations, so it needs nothing but their key, their size and whether they write.
 
 use embergrid_types::Error;
 
@@ -6,16 +7,16 @@ use embergrid_types::Error;
 pub trait Operation {
     /// The packed key.
     fn key(&self) -> &[u8];
-    /// Its size in a frame, at most.
+    /// An upper bound of its size in a frame (a message to a node), in bytes.
     fn bytes(&self) -> usize;
-    /// Whether it gets a request number.
+    /// Whether it is a write. A write gets a request number, by which the grid recognises its retries.
     fn is_write(&self) -> bool;
 }
 
 /// Identifies the recipient of an operation's answer. Opaque to the session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Caller {
-    /// The call.
+    /// The id of the application's call, which may have several operations.
     pub call: u32,
     /// The operation's index within the call.
     pub index: u32,

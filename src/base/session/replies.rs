@@ -26,6 +26,7 @@ impl<O: Operation> Session<O> {
         let Some(Link { last_reply_us, window, .. }) = self.links.get_mut(link.0) else { return };
         *last_reply_us = now_us;
 
+        // Ignore a reply to an operation that is no longer in flight on this link.
         let Some(unanswered) = self.unanswered.get(tag as usize) else { return };
         if unanswered.state != State::Sent(link) {
             return;
@@ -63,13 +64,14 @@ impl<O: Operation> Session<O> {
         }
 
         let backoff = if is_misrouted { &self.limits.misrouted_retry } else { &self.limits.retry };
+        // The jitter is a hash, so it is reproducible from the session's seed.
         let random =
             xxh3_64_with_seed(&unanswered.order.to_le_bytes(), self.seed ^ u64::from(unanswered.retries));
         let delay_us = backoff.delay_after(unanswered.retries, random).as_micros() as u64;
         let until_us = now_us + delay_us;
 
-        // A retry that is in flight at the deadline turns `overloaded` into an unknown outcome, so it needs
-        // time for its reply.
+        // If a retry is still in flight at the deadline, the caller gets an unknown outcome in place of a
+        // clear `overloaded`. So retry only if as much time as the delay is left for the reply.
         let reply_us = if is_misrouted { 0 } else { delay_us };
         let is_too_late = until_us + reply_us >= unanswered.deadline_us;
         // A full map may stay full for long. Its retries would take up the session's capacity, and so stall

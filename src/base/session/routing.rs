@@ -12,7 +12,8 @@ use crate::topology::partition_of_packed;
 
 impl<O: Operation> Session<O> {
     /// The link for a key: to the primary or, if that is disconnected, to another node, which forwards.
-    /// `None` while no link is open, and during the grace period of the primary's link.
+    /// `None` while no link is open, and during the grace period: the short wait for the primary's broken
+    /// stream to come back.
     pub(super) fn route(&self, key: &[u8]) -> Option<LinkId> {
         if self.links.len() == 1 {
             // With one link the key need not be hashed.
@@ -75,7 +76,8 @@ impl<O: Operation> Session<O> {
     }
 
     /// Routes operations and puts them into send queues. Numbered operations come first, by their request
-    /// number, because the lowest one holds back the window; the others follow in the order of submission.
+    /// number, because the lowest unanswered number limits how many new ones can be given out; the others
+    /// follow in the order of submission.
     pub(super) fn enqueue(&mut self, tags: &[u32]) {
         if tags.is_empty() {
             return;

@@ -90,6 +90,7 @@ impl<O: Operation> Session<O> {
         }
 
         if self.identity != Some(welcome.identity) {
+            // The welcome answers a hello from before the session got its present identity.
             if self.identity != welcome.asked {
                 return None;
             }
@@ -166,7 +167,8 @@ impl<O: Operation> Session<O> {
         self.close(link, Some(now_us + self.limits.reconnect_grace_us));
     }
 
-    /// Handles a failed attempt to open a stream. A refusal stays the reason until a stream is open.
+    /// Handles a failed attempt to open a stream. If a node has refused the session, that error is kept over
+    /// later transient ones until a stream is open.
     pub fn handle_connect_error(&mut self, outage: Error) {
         self.last_outage = Some(Error::more_telling(self.last_outage.take(), outage));
     }
@@ -210,6 +212,7 @@ impl<O: Operation> Session<O> {
             unsent.push(tag as u32);
         }
 
+        // The link to a node outside the topology lasts only as long as its stream.
         if !self.is_listed(node) {
             self.links.remove(id.0);
         }

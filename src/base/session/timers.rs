@@ -65,6 +65,7 @@ impl<O: Operation> Session<O> {
             .is_some_and(|unanswered| self.route(unanswered.op.key()).is_some());
         let Some(unanswered) = self.unanswered.get_mut(tag as usize) else { return };
 
+        // Choose the most informative error. A write that may have reached a node must say so.
         let is_sent = matches!(unanswered.state, State::Sent(_));
         let error = match unanswered.refusal.take() {
             _ if is_sent && unanswered.op.is_write() => unanswered_write(),
@@ -105,7 +106,8 @@ impl<O: Operation> Session<O> {
         }
     }
 
-    /// The link of each operation in flight whose partition has another primary by now, which can be reached.
+    /// The link of each operation that is in flight to a superseded node: one that is not the partition's
+    /// primary, while the link to that primary is open.
     pub(super) fn superseded(&self) -> impl Iterator<Item = LinkId> + '_ {
         self.unanswered.iter().filter_map(|(_, unanswered)| {
             let State::Sent(link) = unanswered.state else { return None };

@@ -14,7 +14,7 @@ use super::{
 pub struct Topology {
     /// The cluster.
     pub cluster: u64,
-    /// The placement that it shows; a higher version is newer.
+    /// The version of the assignment of partitions to nodes that it shows; a higher one is newer.
     pub version: PlacementVersion,
     /// The nodes that serve clients.
     pub nodes: Vec<Node>,
@@ -76,8 +76,8 @@ impl<O: Operation> Session<O> {
         is_changed
     }
 
-    /// Routes queued and misrouted operations by the new topology, and removes the links of nodes that have
-    /// left.
+    /// Routes operations again by the new topology: those that are queued, and those that wait for a retry
+    /// because no primary served them. Removes the links (connections) to nodes that have left.
     fn reroute(&mut self) {
         let mut tags = self.drain_queues();
 
@@ -100,7 +100,8 @@ impl<O: Operation> Session<O> {
         self.enqueue(&tags);
     }
 
-    /// Marks the links that owe replies for partitions that have another primary now.
+    /// Notes the time on each link that owes replies for a partition which has another primary now. If such a
+    /// link stays silent, a timer disconnects it.
     fn mark_superseded(&mut self, now_us: u64) {
         let superseded: Vec<LinkId> = self.superseded().collect();
         for link in superseded {

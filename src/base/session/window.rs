@@ -1,17 +1,18 @@
-//! Self-clocking batching: on a link to a busy node, writes wait for the replies to the previous frame.
+//! Self-clocking batching: on a client's link (connection) to a busy node, writes wait for the replies to the
+//! previous frame, the message that carries a batch of operations.
 //!
 //! A node answers the writes of a frame in several parts, as their replicas acknowledge them. Callers that
 //! wait for their answers then submit in as many parts, so frames get smaller with each round, and every one
 //! of them costs packets to the backups too. Nagle's algorithm (RFC 896) prevents that, but adds up to a
 //! round trip. So it applies only while the round trip is mostly queueing, which is detected as in TCP Vegas
 //! (Brakmo, O'Malley, Peterson, SIGCOMM 1994): by comparing the average latency with the lowest of the last
-//! seconds. Distance and the syncing of disks raise both.
+//! seconds. Network distance and the syncing of disks raise both alike, so they do not make a node seem busy.
 
 /// A node counts as busy while writes take, on average, so many times as long as the fastest one did. With
 /// group commit, a write on an idle node waits for up to two syncs.
 const BUSY_FACTOR: u64 = 3;
-/// The lowest latency is that of the last one or two periods of this length, in microseconds. It rises for
-/// good when a route changes, or a partition gets a backup.
+/// The lowest latency is taken over the last one or two periods of this length, in microseconds. Older
+/// samples are forgotten, because the true minimum rises when a route changes, or a partition gets a backup.
 const PERIOD_US: u64 = 1_000_000;
 /// A frame with fewer operations holds nothing back: few callers would gain little, and wait for each other.
 const SMALL_FRAME: usize = 4;

@@ -2,7 +2,8 @@
 //!
 //! [`partition_of`] routes every key. [`Loads`] chooses the nodes for new replicas, [`share`] chooses
 //! primaries among several candidates, and [`rebalance`] plans the moves when nodes join or leave. Replicas
-//! of one partition are kept in different [`Zones`] first, and spread evenly second.
+//! of one partition are kept in different [`Zones`] (groups of nodes that may fail together) first, and
+//! spread evenly second.
 
 mod loads;
 mod rebalance;

@@ -126,7 +126,8 @@ mod tests {
     fn a_chain_of_items_is_handed_on() {
         let [a, b, c] = [1, 2, 3].map(NodeId);
         let mut loads = BTreeMap::from([(a, 0), (b, 0), (c, 1)]);
-        // Each to the least loaded at its turn leaves a with three, b with two and c with one.
+        // Assigning each item greedily to the least loaded node leaves a with three, b with two and c with
+        // one.
         let given = share(&mut loads, &[vec![a, b], vec![b, c], vec![b, c], vec![a], vec![a]]);
         assert_eq!(given, [Some(b), Some(c), Some(b), Some(a), Some(a)]);
         assert_eq!(loads, BTreeMap::from([(a, 2), (b, 2), (c, 2)]));

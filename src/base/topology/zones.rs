@@ -1,4 +1,5 @@
-//! Zones: groups of nodes that may fail together.
+//! Zones: groups of nodes that may fail together. The placement of replicas uses them to keep the copies of a
+//! partition apart.
 
 use std::collections::BTreeMap;
 

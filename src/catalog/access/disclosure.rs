@@ -1,7 +1,9 @@
 //! Errors about unknown names and about resources in use, and which names they may disclose to a user.
 //!
-//! A command is applied without knowing who has sent it, so the catalog's errors suggest no map, model or
-//! binding. The server passes each error through [`Catalog::disclose`], which knows the user.
+//! A user may see only the resources for which they have a grant (a permission), and an error must not reveal
+//! the others. But a command is applied without knowing who has sent it, so the catalog's errors suggest no
+//! map, model or binding (which ties a model to a map). The server passes each error through
+//! [`Catalog::disclose`], which knows the user.
 
 use embergrid_api::resource::{Spec, model::ModelSpec};
 use embergrid_types::{Class, Error, ErrorDetail, nearest, shown_name};
@@ -42,8 +44,8 @@ pub(crate) fn referenced(kind: &str, name: &str, version: Option<u32>, referrer:
 }
 
 impl Catalog {
-    /// A hint with the resources that keep another one, or a version of a model, from being removed, as far
-    /// as the user may see them.
+    /// For an error from [`referenced`], builds a hint that names the referring resources, as far as the user
+    /// `may` see them.
     fn name_referrers(&self, error: &Error, may: &dyn Fn(Action<'_>) -> bool) -> Option<String> {
         let ErrorDetail::Referenced { kind, name, version, referrer } = error.detail.as_deref()? else {
             return None;
@@ -76,8 +78,8 @@ impl Catalog {
 
     /// Adapts an error to the user who gets it.
     ///
-    /// It gains a hint with the names that the user may list. It loses the details of a binding that the user
-    /// may not read, because they quote its expressions. Without a user, everything may be listed.
+    /// The error gains a hint with the names that the user may list. It loses the details of a binding that
+    /// the user may not read, because they quote its expressions. Without a user, everything may be listed.
     pub fn disclose(&self, error: Error, user: Option<&User>) -> Error {
         let may = |action: Action<'_>| user.is_none_or(|user| user.may(action));
 

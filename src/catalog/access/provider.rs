@@ -1,7 +1,8 @@
 //! OpenID Connect providers, and the users who have logged in through them.
 //!
-//! Such a user is recorded at its first request (just-in-time provisioning). So it has an id as a local user
-//! has, and its jobs, connectors and calls of processors are checked in the same way.
+//! Such a user is recorded in the catalog at its first request (just-in-time provisioning). So it has an id
+//! as a local user has, and the work that runs on its behalf, such as jobs and connectors, is authorized in
+//! the same way. Its grants (permissions) follow from the groups that its token states.
 
 use std::{
     cmp::Ordering,

@@ -51,9 +51,9 @@ pub enum Action<'a> {
     Write(&'a str),
     /// Writes rows of a map depending on their contents, and so can reveal them.
     Update(&'a str),
-    /// Sets a label of a row.
+    /// Sets a label of a row: a column whose value becomes known after the row was scored.
     Label(&'a str),
-    /// Rolls out other rules for a binding of a map.
+    /// Rolls out other decision rules for a binding, which scores and decides the rows of this map.
     ChangeRules(&'a str),
     /// Creates or drops a map, binds a model to it, or runs a job on it.
     Define(&'a str),
@@ -63,7 +63,7 @@ pub enum Action<'a> {
     Predict(&'a str),
     /// Deploys or removes a version of a model, or moves an alias.
     Deploy(&'a str),
-    /// The same for an entry processor.
+    /// The same for an entry processor, a WebAssembly module that changes a row in place.
     DeployProcessor(&'a str),
     /// Reads the definition of a connection.
     DescribeConnection(&'a str),

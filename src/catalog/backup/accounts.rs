@@ -18,6 +18,7 @@ use crate::{
 /// again when they log in.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Accounts {
+    /// The grants and the token digest of each user, by name.
     users: BTreeMap<String, (BTreeSet<Grant>, Digest)>,
     providers: BTreeMap<String, ProviderSpec>,
 }

@@ -2,9 +2,10 @@
 //! 104).
 //!
 //! The extract has the map, its *latest map* (the read-only map with the newest event of each entity), its
-//! bindings with their revisions, and the model versions that those use. The map may be restored under
-//! another name, which [`MapTarget`] gives. The cluster always assigns new ids, so that nothing meant for a
-//! dropped map can reach the restored one. [`RestoredMap`] translates the ids of the backup to these.
+//! *bindings* (which score its rows with a model) with their *revisions* (their numbered definitions), and
+//! the model versions that those use. The map may be restored under another name, which [`MapTarget`] gives.
+//! The cluster always assigns new ids, so that nothing meant for a dropped map can reach the restored one.
+//! [`RestoredMap`] translates the ids of the backup to these.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -41,7 +42,7 @@ pub struct MapMetadata {
     pub(crate) target: MapTarget,
     /// The map's resources.
     pub metadata: Metadata,
-    /// All binding ids that the lineage of the map's rows may name.
+    /// All binding ids that the map's rows may record as the producer of a score.
     pub(crate) binding_ids: BTreeSet<BindingId>,
     /// The numbers of its revisions, by the name of their binding, which may have been deleted.
     pub(crate) revisions: BTreeMap<String, BTreeSet<u32>>,

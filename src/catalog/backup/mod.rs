@@ -5,6 +5,10 @@
 //! and ends the restore. In between, the catalog has a [`Restoring`], and the restored maps are not served:
 //! rows that are yet to come would seem absent.
 //!
+//! A backup may be taken while a map's newly added rolling features (aggregates over earlier events) still
+//! await their *backfill*, the job that computes them from the stored rows. A restore then has to know how
+//! many of the map's *series*, one for each aggregated value, are ready.
+//!
 //! [`accounts`] has the users and providers of a backup, and [`map`] the part that is needed to restore a
 //! single map. [`schedule`] defines when the cluster takes backups by itself.
 
@@ -26,16 +30,16 @@ use crate::{binding::revision_log::RevisionBatch, map::Map, resource::Stored, st
 /// The most finished files in one step of a restore: less than 500 KB of JSON.
 const FILES_PER_STEP: usize = 5_000;
 
-/// The resources with their ids, which rows refer to. Users are in [`Accounts`], and authorities are left
-/// out.
+/// The resources with their ids, which rows refer to. Users are in [`Accounts`], and certificate authorities
+/// are left out.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Metadata {
     pub(super) stored: Stored,
     pub(super) next_map: u32,
     pub(super) next_schema: u32,
     pub(super) next_binding: u32,
-    /// The next job id. It must be above every job that the lineage of a row names, so a backup reads it
-    /// after its rows.
+    /// The next job id. It must be above every job that a row records as the producer of a score, so a backup
+    /// reads it after its rows.
     pub(super) next_job: u32,
 }
 
@@ -49,8 +53,8 @@ impl Metadata {
         *self == aligned && self.stored.connectors.has_same_specs(&other.stored.connectors)
     }
 
-    /// The metadata of a backup that began under `self`, and read its last rows under `last`. `None` if their
-    /// definitions differ.
+    /// The metadata to store for a backup that began while the metadata was `self`, and read its last rows
+    /// while it was `last`. `None` if the definitions have changed in between.
     ///
     /// Bindings may have new revisions: rows of several revisions also lie side by side in a running cluster.
     pub fn up_to(&self, last: &Metadata) -> Option<Metadata> {
@@ -79,8 +83,8 @@ impl Metadata {
         &self.stored.maps
     }
 
-    /// Moves the finished files of all sources into steps that follow [`RestoreStep::Begin`]: together they
-    /// may exceed the size limit of a command.
+    /// Moves the lists of files that sources have read to their end into steps that follow
+    /// [`RestoreStep::Begin`]: together they may exceed the size limit of a command.
     pub fn split_off_finished_files(&mut self, backup: u64) -> Vec<RestoreStep> {
         let mut steps = Vec::new();
         for (name, source) in &mut self.stored.connectors.sources {

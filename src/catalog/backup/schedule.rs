@@ -46,6 +46,7 @@ impl BackupSchedule {
             return None;
         }
 
+        // The first backup is due as soon as the schedule is applied.
         let after_last = self.last.as_ref().and_then(|last| self.cadence.due_after(last.at, now));
         Some(after_last.unwrap_or(self.applied_at.min(now)))
     }
@@ -96,6 +97,7 @@ impl Catalog {
             Err(error) => schedule.error = Some(error.clone()),
         }
 
+        // This counter also covers the outcomes of backups, which do not raise the catalog's main version.
         self.connectors_version = ConnectorsVersion(self.connectors_version.0 + 1);
         Ok(())
     }

@@ -1,5 +1,9 @@
 //! Bindings as the cluster stores them. A binding says how the rows of a map are scored when they are
-//! written.
+//! written: it feeds *features*, computed from a row's columns, to a model, and stores the outputs in *score
+//! columns*. It may also have *rules*, which decide an outcome such as `block`.
+//!
+//! Stored scores and decisions outlive the definition that produced them. So a [`Binding`] also remembers its
+//! former definitions, and which columns each has read.
 //!
 //! - [`quantity`] defines what a score column means, whichever version of the model fills it.
 //! - [`revision_log`] keeps the revisions of a binding: every change of its definition makes a new one.
@@ -68,7 +72,7 @@ pub struct Binding {
 /// A definition of a binding that another has replaced.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FormerBinding {
-    /// The id in the lineage of its scores.
+    /// The binding id that rows record beside its scores.
     pub id: BindingId,
     /// The name of its model; `NAME (removed)` once that is removed.
     pub model: String,
@@ -126,9 +130,11 @@ impl Binding {
         BindingSpec { model: self.model().map(pin), ..self.spec.clone() }
     }
 
-    /// Resolves the outputs of a spec against a version of the model. A column keeps what it holds in the
-    /// binding `before` unless the spec names something else for it: the same position or output name may
-    /// stand for another class by now.
+    /// Resolves the outputs of a spec to the quantity of each score column, for a version of the model.
+    ///
+    /// A column keeps the quantity that it has in `before`, the binding's previous definition, unless the
+    /// spec names something else for it. Resolving it again would be wrong: in a retrained model, the same
+    /// position or output name may stand for another class.
     pub fn resolve_outputs(
         spec: &BindingSpec,
         model: &ModelVersion,
@@ -158,8 +164,8 @@ impl Binding {
         Binding { former, previous: Some(self.revision), ..next }
     }
 
-    /// Makes this binding the owner of the scores that a canary stores, so that rows keep them after a
-    /// rollback (protocol rule 57).
+    /// Makes this binding the owner of the scores that a candidate stores while it serves some rows as a
+    /// canary, so that rows keep them after a rollback (protocol rule 57).
     pub(crate) fn adopt_scores_of(&mut self, candidate: &Binding) {
         self.adopt_decisions_of(candidate);
         if candidate.id == self.id {

@@ -1,10 +1,10 @@
 //! The meaning of a score column, independent of the model's version.
 //!
-//! A binding file names the value of each score column by a text such as `probabilities.fraud` or
-//! `output[1]`. A retrained model may list its classes in another order, and the column must not silently
-//! change its meaning then. So the text is resolved only once, to a [`Quantity`], when the binding is
-//! applied. From then on, [`Quantity::locate`] finds the same class label and the same role of the output in
-//! each version.
+//! A *binding* scores the rows of a map with a model, and stores the results in score columns. Its file names
+//! the value of each such column by a text such as `probabilities.fraud` or `output[1]`. A retrained model
+//! may list its classes in another order, and the column must not silently change its meaning then. So the
+//! text is resolved only once, to a [`Quantity`], when the binding is applied. From then on,
+//! [`Quantity::locate`] finds the same class label and the same role of the output in each version.
 //!
 //! An output may have two names: its name in the model's graph, and a *standard name* for its role, such as
 //! `probabilities`, which is the same in every model format.
@@ -40,7 +40,8 @@ enum Element {
     /// The element with this label.
     Label {
         label: String,
-        /// The [`numbering`] of its output. A number stands for the same class only among the same numbers.
+        /// The [`numbering`] of its output. A label such as `1` is taken for the same class only in an output
+        /// with equally many numbered classes.
         numbering: Option<usize>,
     },
     /// An element without a label. Its position means nothing in an output of another width.
@@ -138,7 +139,8 @@ impl Quantity {
         Err(Error::invalid(message).hint(hint))
     }
 
-    /// Whether it is a class whose label is a text, and `selector` has chosen it without that label.
+    /// Whether the quantity is a class with a non-numeric label, which `selector` has chosen by position
+    /// (`probabilities[1]`) rather than by that label.
     pub(crate) fn is_text_by_position(&self, selector: &str) -> bool {
         let Element::Label { label, .. } = &self.element else { return false };
         let is_text = canonical_label(label).parse::<f64>().is_err();
@@ -234,7 +236,8 @@ impl Element {
             }
             Element::Position { at, width } => (output.elements.len() == *width).then_some(*at),
             Element::All { width } => {
-                // The vector has every element of the tensor, and may begin with the negative class.
+                // The vector must cover every element of the tensor. If it is one longer, it begins with the
+                // negative class of a binary classifier, which has a label but no element.
                 if *width < output.elements.len() {
                     return None;
                 }

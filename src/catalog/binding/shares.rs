@@ -1,5 +1,8 @@
 //! Counts of how often a binding gives each outcome, each rule fires, and each label is set.
 //!
+//! A *binding* scores the rows of a map, and its rules decide an *outcome* such as `block`. A *label* is a
+//! column whose value becomes known later, such as a chargeback.
+//!
 //! Drift detection compares the counts of recent writes with a reference. Unlike the histograms of features
 //! and scores, these counts are small enough to store the reference in the catalog.
 

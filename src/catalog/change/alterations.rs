@@ -1,8 +1,9 @@
 //! Explains to the user how a new definition alters an existing map.
 //!
 //! The reply to `embergrid apply` has one sentence for each change, which says what now holds for the rows
-//! and window states that already exist. Each function below compares one aspect of the two definitions, and
-//! returns `None` if that aspect is unchanged.
+//! that already exist, and for the window states (the summaries of each entity's events, from which rolling
+//! features are read). Each function below compares one aspect of the two definitions, and returns `None` if
+//! that aspect is unchanged.
 
 use embergrid_base::row::{
     Column, Expiry, duration,
@@ -100,6 +101,8 @@ fn max_memory(before: &Map, after: &Map) -> Option<String> {
     setting("max_memory", shown(before), shown(after), effect)
 }
 
+/// Describes a change of `lateness`: how far an event may be behind its entity's newest one and still get
+/// features.
 fn lateness(old: &Rolling, new: &Rolling) -> Option<String> {
     let effect = if new.lateness_ms > old.lateness_ms {
         "stored rows keep their features, and an event time that is too late for its entity now stays so: \
@@ -111,6 +114,8 @@ fn lateness(old: &Rolling, new: &Rolling) -> Option<String> {
     setting("lateness", duration::format(old.lateness_ms), duration::format(new.lateness_ms), effect)
 }
 
+/// Describes a change of `keep`, the number of an entity's newest events that are kept one by one. Older ones
+/// are folded into summaries.
 fn keep(old: &Rolling, new: &Rolling, has_quantile: bool) -> Option<String> {
     let effect = if new.keep > old.keep {
         "stored rows keep their features, and events that are folded stay so: \
@@ -127,11 +132,13 @@ fn keep(old: &Rolling, new: &Rolling, has_quantile: bool) -> Option<String> {
     setting("keep", old.keep.to_string(), new.keep.to_string(), &format!("{effect}{quantiles}"))
 }
 
+/// Describes a change of `future`, the treatment of events whose time is in the future.
 fn future(old: &Rolling, new: &Rolling) -> Option<String> {
     let shown = |future: FutureEvents| future.name().to_owned();
     setting("future", shown(old.future), shown(new.future), "stored rows keep their times")
 }
 
+/// Describes new labels: columns whose values become known after the row was scored.
 fn labels(old: &Enrichment, new: &Enrichment) -> Option<String> {
     let names = names(new.labels.iter().filter(|label| !old.labels.contains(label)))?;
     Some(format!(
@@ -140,12 +147,14 @@ fn labels(old: &Enrichment, new: &Enrichment) -> Option<String> {
     ))
 }
 
+/// Describes a change of the time that a write waits for its reads from other partitions.
 fn deadline(old: &Enrichment, new: &Enrichment) -> Option<String> {
     let old = old.deadline_ms.to_string();
     let new = new.deadline_ms.to_string();
     setting("deadline_ms", old, new, "it holds for writes from now on; reads that were missed stay null")
 }
 
+/// Describes a change of whether a lookup, which copies columns of another map's row, may also fill old rows.
 fn static_setting(old: &Enrichment, lookup: &Lookup) -> Option<String> {
     let known = old.lookups().find(|known| known.name == lookup.name)?;
     let effect = if lookup.is_static {
@@ -176,13 +185,15 @@ fn computed(before: &Map, after: &Map) -> Option<String> {
     Some(format!("added {names}: a job computes the values for stored rows"))
 }
 
-/// Warns that the backfill of added features also replays the rows that were loaded as history.
+/// Warns that the backfill of added features also replays the pending rows: those that were loaded as
+/// history, and have no windows or scores yet.
 fn replay(before: &Map, after: &Map) -> Option<String> {
     let replays = !after.enrichment.sections.is_empty() && !after.features_added(Some(before)).is_empty();
     let change = "the job also replays pending rows: their windows will lack history that is loaded later";
     replays.then(|| change.to_owned())
 }
 
+/// Describes the columns whose definitions were removed. They stay in the schema, but are no longer filled.
 fn retired(before: &Map, after: &Map) -> Option<String> {
     let old = before.active_columns();
     let new = after.active_columns();

@@ -2,6 +2,8 @@
 //!
 //! `Catalog::authorities` holds the active CA, and after it at most one announced CA. A rotation takes two
 //! commands, so that clients can come to trust the new CA between its announcement and its activation.
+//!
+//! Each function returns its response, and whether the catalog's version must increase.
 
 use std::sync::Arc;
 

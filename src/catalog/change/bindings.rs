@@ -54,8 +54,10 @@ pub(crate) fn apply(catalog: &mut Catalog, file: BindingFile) -> Result<()> {
 
 /// Builds the next revision of a binding, without its former definitions, and does not store it.
 ///
-/// The revision takes the id of `present` if their scores mean the same, and a new id otherwise. Its score
-/// columns keep the quantities (such as the probability of one class) that they hold in `template`.
+/// The revision takes the id of `present`, the revision that it follows, if their scores mean the same, and a
+/// new id otherwise. Its score columns keep the quantities (such as the probability of one class) that they
+/// hold in `template`. Usually both are the stable revision; in a rollback, `template` is the revision to
+/// return to.
 pub(super) fn define(
     catalog: &mut Catalog,
     file: BindingFile,
@@ -76,6 +78,7 @@ pub(super) fn define(
         None => BTreeMap::new(),
     };
     let revision = catalog.next_revision(&file.name);
+    // The rules read each of these columns from this revision on, with no end yet.
     let read_by_rules = rule_columns(map, &file.spec).map(|column| (column, revision..=u32::MAX)).collect();
 
     let map = map.id;
@@ -118,6 +121,7 @@ pub(super) fn in_rollout(candidate: &Candidate, consequence: &str) -> Error {
         .hint(format!("first run `embergrid binding promote {name}` or `embergrid binding rollback {name}`"))
 }
 
+/// The deployed model version that a spec names, by its number or by an alias.
 fn resolve(catalog: &Catalog, model: &ModelReference) -> Result<Arc<ModelVersion>> {
     let number = match model.target {
         Target::Version(number) => Some(number),
@@ -173,8 +177,9 @@ fn check_outputs(map: &Map, spec: &BindingSpec) -> Result<()> {
     Ok(())
 }
 
-/// Refuses to move outcomes or reasons into a column that the binding has used for something else, such as a
-/// score. Stored rows would keep the old values, which would then pass for outcomes or reasons.
+/// Refuses to move outcomes (of the binding's decision rules) or reasons (the features that explain a score)
+/// into a column that the binding has used for something else, such as a score. Stored rows would keep the
+/// old values, which would then pass for outcomes or reasons.
 fn check_outcome_column(before: &BindingSpec, after: &BindingSpec) -> Result<()> {
     let check = |what: &str, column_of: fn(&BindingSpec) -> Option<&String>| {
         if let Some(column) = column_of(after)

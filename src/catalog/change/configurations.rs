@@ -6,9 +6,11 @@
 //! and keeps an older copy on disk. Replicas are named by their join id, which is new each time a replica is
 //! added.
 //!
-//! Primaries, the supervisor and former holders propose [`Step`]s. Each is a compare-and-set: it applies only
-//! at the generation and epoch for which it was decided, and begins the next epoch (protocol rule 1). A step
-//! edits a copy, called `next` throughout, which replaces the configuration only if the step succeeds.
+//! Primaries, former holders and the *supervisor* (the leader of the Raft group that orders catalog changes)
+//! propose [`Step`]s. The *epoch* numbers the configurations of a partition, and the *generation* rises when
+//! the partition may have lost rows. Each step is a compare-and-set: it applies only at the generation and
+//! epoch for which it was decided, and begins the next epoch (protocol rule 1). A step edits a copy, called
+//! `next` throughout, which replaces the configuration only if the step succeeds.
 
 use std::sync::Arc;
 
@@ -37,6 +39,7 @@ pub(super) fn configure(catalog: &mut Catalog, changes: &[ConfigurationChange]) 
     if outcomes.iter().any(Result::is_ok) {
         bump_placement(catalog);
     }
+    // The placement version announces the change, so the catalog's version stays.
     Ok((Response::Configured(outcomes), false))
 }
 
@@ -121,6 +124,7 @@ fn admit(catalog: &Catalog, next: &mut Configuration, join: JoinId) -> Result<()
     for former in &mut next.former {
         former.is_awaited = false;
     }
+    // Forget any suspicion that the primary's data directory is an old copy.
     next.distrusted = None;
 
     // Commits resume once the set is large enough. An eligible replica could miss them, so it must not be
@@ -192,6 +196,7 @@ fn hand_over(catalog: &Catalog, next: &mut Configuration, join: JoinId) -> Resul
     }
     next.primary = join;
     next.handed_over = true;
+    // A tenure is an uninterrupted period in which one replica is the primary.
     next.tenure += 1;
     Ok(())
 }

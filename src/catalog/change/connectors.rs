@@ -8,6 +8,9 @@
 //! A task may have been replaced without knowing it, so its commands are fenced. Every change of state raises
 //! the connector's resource version, and a command from an older version is refused. Splits and checkpoints
 //! are also refused from any node but the one that should run the connector (protocol rules 69 and 75).
+//!
+//! A [`Change`] holds the response, and whether the catalog's version must increase. A new version makes
+//! every partition *cut over*, that is, adopt the new definitions.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -110,6 +113,7 @@ pub(super) fn apply(catalog: &mut Catalog, command: &ConnectorCommand) -> Change
         }
         ConnectorCommand::Labels(task, labels) => set_labels(catalog, *task, labels),
         ConnectorCommand::SinkStarted(task, token) => report(catalog, *task, |sink| {
+            // Once the task has found where "latest" is, a restart must continue from there.
             if sink.start == SinkStart::Latest {
                 sink.start = SinkStart::After(token.clone());
             }
@@ -152,9 +156,10 @@ fn resume(catalog: &mut Catalog, id: ConnectorId, skip: bool) -> Change {
     }
 
     match &mut entry {
-        // A seek that is already requested stays. While a skip is requested, the source keeps its old
-        // `generations`: the task compares them with the present ones to find the partitions whose watermarks
-        // (their last applied offsets) were given up.
+        // A seek (a request to move the source's position) that is already there stays. While a skip is
+        // requested, the source keeps its old `generations`, which rise when a partition may have lost rows.
+        // The task compares them with the present ones to find the partitions whose watermarks (their last
+        // applied offsets) were given up.
         Entry::Source(source) if skip => source.seek = source.seek.or(Some(Seek::Skip)),
         Entry::Source(source) if source.seek == Some(Seek::Skip) => {}
         Entry::Source(source) => source.generations = catalog.generations(),
@@ -209,8 +214,8 @@ fn source_of_task(catalog: &Catalog, task: TaskId) -> Result<Source> {
     Ok(source)
 }
 
-/// Starts the job that replays the rows which a source is about to load as history, or joins the backfill
-/// that is under way.
+/// Starts the job that computes the windows of the rows which a source is about to load as history, or joins
+/// the backfill that is under way.
 ///
 /// The job exists before the first row does, so no failure can leave rows without one. The job waits until
 /// the source has read its table.

@@ -11,6 +11,9 @@
 //!   returns: [`compare`].
 //! - A returned copy with committed entries that the partition lacks has *diverged*. It is kept until an
 //!   operator chooses a side: [`resolve`].
+//!
+//! The first four steps edit `next`, a copy of the partition's configuration that the caller stores on
+//! success.
 
 use std::sync::Arc;
 
@@ -130,9 +133,10 @@ pub(super) fn compare(next: &mut Configuration, node: NodeId, committed: Positio
         return Err(Error::conflict(format!("the copy of the node {node} is not to be compared")));
     };
 
-    // Positions compare by epoch before seq, which is not enough here. The primary's old disk may end in
-    // uncommitted entries of a later epoch than those that were committed instead. For example, a log that
-    // ends at seq 10 of epoch 5 lacks entries of a copy that has committed up to seq 20 of epoch 4.
+    // Positions compare by epoch (the number of the configuration) before seq (the number of the entry),
+    // which is not enough here. The primary's old disk may end in uncommitted entries of a later epoch than
+    // those that were committed instead. For example, a log that ends at seq 10 of epoch 5 lacks entries of a
+    // copy that has committed up to seq 20 of epoch 4.
     let is_longer = committed.generation == end.generation && committed.seq > end.seq;
     let has_diverged = committed > end || is_longer;
     former.divergence = has_diverged.then_some(Divergence::Found);
@@ -162,7 +166,8 @@ pub(super) fn resolve(catalog: &mut Catalog, keep: Keep) -> Change {
             }
             held.lose();
             held.is_recovering = true;
-            // The accepted copy may lack records that sources have already read.
+            // The accepted copy may lack records that source connectors have already read, so their stored
+            // offsets in this partition are given up.
             catalog.stored.connectors.pass_on_watermarks(partition, held.generation, GIVEN_UP);
         } else {
             held.former.retain(|former| !former.has_diverged());

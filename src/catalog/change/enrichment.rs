@@ -1,6 +1,7 @@
-//! The evolution of a map's *enrichment*: its labels, its computed columns, and the sections of its context.
-//! A section reads from another partition: either the windows of another entity, or a lookup of another map's
-//! row.
+//! The evolution of a map's *enrichment*: its labels (columns whose values become known after the row was
+//! scored), its computed columns, and the sections of its context. A *section* is one read that a write makes
+//! from another partition: either the windows of another entity, or a *lookup*, which copies columns of
+//! another map's row.
 //!
 //! Stored rows hold the values of these definitions, so none is ever redefined. One that a new file lacks is
 //! *retired*: its column stays, and is no longer filled. One that a later file has again is *revived*
@@ -125,8 +126,8 @@ pub(super) fn check_owners(rolling: Option<&Rolling>, enrichment: &Enrichment) -
     Ok(())
 }
 
-/// Refuses a new label whose time column exists already. Nobody has checked the stored values of that column,
-/// and each would count as an event.
+/// Refuses a new label whose time column, which says when a boolean label changed, exists already. Nobody has
+/// checked the stored values of that column, and each would count as an event.
 pub(super) fn check_new_labels(schema: &Schema, present: &Enrichment, requested: &Enrichment) -> Result<()> {
     for label in &requested.labels {
         let is_new = !present.labels.contains(label);

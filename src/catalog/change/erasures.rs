@@ -1,8 +1,9 @@
 //! The catalog's part in an erasure, the job that removes all data of some entities (protocol rule 95).
 //!
-//! The partitions do the work, in the four [`STAGES`]: they remove the entities' rows, then their window
-//! states, then the copies of their values in other rows, and finally the nodes purge their logs. `jobs`
-//! calls [`end_stage`] between two stages, and `job_start` uses [`twin`] to recognize a repeated request.
+//! The partitions do the work, in the four [`STAGES`]. They remove the entities' rows, then their window
+//! states (the summaries of their events for rolling features), then the copies of their values in other
+//! rows. Finally the nodes *purge*: they delete the logs and snapshots from before the erasure. `jobs` calls
+//! [`end_stage`] between two stages, and `job_start` uses [`twin`] to recognize a repeated request.
 
 use std::sync::Arc;
 
@@ -75,5 +76,6 @@ pub(super) fn end_stage(
         map.erased_at = map.erased_at.max(Some(at));
     }
 
+    // After `EraseRows` partitions must learn the new `erasures`, and after `EraseCopies` the purge.
     Ok(stage != JobStage::EraseWindows)
 }

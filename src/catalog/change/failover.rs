@@ -1,8 +1,9 @@
 //! Failover: one command takes a failed or restarted node out of all its partitions, and promotes other
 //! replicas where it was the primary.
 //!
-//! Only a replica with every committed entry may be promoted. That is a member of the in-sync set or, if the
-//! set is empty, an *eligible* replica: one that was removed when too few were left to commit anything.
+//! Only a replica with every committed entry may be promoted. That is a member of the *in-sync set*, which
+//! must acknowledge every entry, or, if the set is empty, an *eligible* replica: one that was removed when
+//! too few were left to commit anything. A *learner*, which is still receiving its copy, never is.
 //!
 //! The [`Cause`] decides what happens to a partition whose last copy is on the node. A silent node may come
 //! back with its rows, so the partition is only unavailable. It is lost once the node is known to have
@@ -72,6 +73,7 @@ pub(super) fn fail_over(catalog: &mut Catalog, node: NodeId, cause: Cause<'_>) {
         }
     }
 
+    // `share` picks one candidate for each partition, and evens out the numbers of primaries.
     let chosen = share(&mut primaries, &candidates);
     for (partition, successor) in orphaned.into_iter().zip(chosen) {
         if let Some(successor) = successor {
@@ -106,7 +108,8 @@ fn remove_unresponsive(
 
     configuration.take_out(replica.join, min_in_sync);
     if is_durable {
-        // The node keeps its copy on disk, as a former holder.
+        // The node keeps its copy on disk, and is remembered as a former holder in case a recovery needs that
+        // copy.
         configuration.add_former_holder(node);
     }
     true

@@ -1,9 +1,9 @@
 //! The evolution of a map's rolling features, the aggregates over the earlier events of a row's entity.
 //!
-//! Stored rows and window states hold the values of a feature, so its definition never changes. A feature
-//! that a new file lacks is *retired*: it keeps its place in the list and its column, and is no longer
-//! computed. If a later file has it again, it is *revived* as a new item at the end of the list (protocol
-//! rules 36 and 52).
+//! Stored rows and window states (the summaries of each entity's events) hold the values of a feature, so its
+//! definition never changes. When a user applies the map's file again, a feature that the file lacks is
+//! *retired*: it keeps its place in the list and its column, and is no longer computed. If a later file has
+//! it again, it is *revived* as a new item at the end of the list (protocol rules 36 and 52).
 
 use embergrid_base::row::{
     Schema,
@@ -39,7 +39,7 @@ pub(super) fn evolve(
     Ok(Some(Rolling { features, ..requested.clone() }))
 }
 
-/// Merges the features of one entity, which is the map's own or that of a section of its context.
+/// Merges the features of one entity: the map's own, or another one whose windows the map reads as context.
 pub(super) fn evolve_list(
     present: &[Feature],
     requested: &[Feature],
@@ -86,6 +86,7 @@ pub(super) fn with_generated_columns(requested: &Schema, present: &Schema) -> Re
         .iter()
         .filter(|column| column.is_generated() && requested.column(&column.name).is_none());
     let mut columns: Vec<_> = requested.columns().iter().chain(omitted).cloned().collect();
+    // A schema has the columns that clients write first, then the derived ones, and the scores last.
     cold_sort_by_key(&mut columns, |column| (column.is_score, column.is_derived));
     Schema::new(requested.id(), columns)
 }

@@ -21,6 +21,7 @@ pub(super) fn node(catalog: &mut Catalog, node: NodeId, force: bool) -> Change {
         check_compared(catalog, node)?;
     }
 
+    // `held` is the configuration of one partition: which nodes hold it, and in which roles.
     for held in Arc::make_mut(&mut catalog.configurations) {
         if has_copy(held, node) {
             held.remove_node(node);
@@ -32,6 +33,7 @@ pub(super) fn node(catalog: &mut Catalog, node: NodeId, force: bool) -> Change {
     catalog.restart.take_if(|restart| restart.node == node);
     catalog.members.remove(&node);
     bump_placement(catalog);
+    // The placement version announces the change, so the catalog's version stays.
     Ok((Response::Node { changed: true }, false))
 }
 

@@ -109,7 +109,8 @@ fn check_limits(catalog: &Catalog, new: &NewJob) -> Result<()> {
     check_limit("unfinished jobs", alike().count(), MAX_RUNNING_JOBS)
 }
 
-/// Stores a new running job, at the first of its `stages`. `binding` is the definition that it scores with.
+/// Stores a new running job, at the first of its `stages`. For a scoring job, `binding` is the definition
+/// that ties the model to the map; other jobs have `None`.
 fn add(catalog: &mut Catalog, new: NewJob, stages: &[JobStage], binding: Option<BindingId>) -> Change {
     check_limits(catalog, &new)
         .map_err(|error| error.hint("wait for one, or cancel it: see `embergrid job list`"))?;
@@ -215,7 +216,8 @@ fn check_scoring(catalog: &Catalog, map: &Map, name: &str) -> Result<BindingId> 
     Ok(binding.id)
 }
 
-/// Checks an update, and pins the version of its processor if it calls one.
+/// Checks an update, and pins the version of its processor (a WebAssembly module that changes a row) if it
+/// calls one.
 ///
 /// An update that equals an unfinished one is refused: it is most likely a retry, and would update each row
 /// twice.
@@ -274,6 +276,7 @@ fn start_backfill(
         Some(JobTask::Backfill { features, recompute }) => (&features[..], *recompute || requests_recompute),
         _ => (&[][..], requests_recompute),
     };
+    // Context is what a write reads from other partitions: the windows of other entities, and lookups.
     let has_context = !map.enrichment.sections.is_empty();
 
     // A request without features means to join the backfill under way. If that has ended since the request
@@ -284,7 +287,8 @@ fn start_backfill(
         features.retain(|name| requested.contains(name) || begun.contains(name));
     }
 
-    // Every backfill has the stage `Seed`. Windows and context also need a `Replay` of the stored events.
+    // Every backfill has the stage `Seed`, which sends old events to the added features. Windows and context
+    // also need a `Replay`, which gives each stored row the values of its own time.
     let mut rolling = map.rolling.iter().flat_map(|rolling| rolling.active());
     let replays = recompute || rolling.any(|feature| features.contains(&feature.name)) || has_context;
     if features.is_empty() && !replays {
@@ -323,8 +327,9 @@ fn start_backfill(
     Ok(started)
 }
 
-/// Starts a job that computes live window states again from the rows. `ids` selects the states: the map's own
-/// id stands for those of its own entity, and any other for those of a section of its context.
+/// Starts a job that computes live window states, the summaries of each entity's events, again from the rows.
+/// `ids` selects the states: the map's own id stands for those of its own entity, and any other for those of
+/// another entity that it reads as context.
 ///
 /// A map has one rebuild at a time. Otherwise the earlier one could swap in states from rows that it has read
 /// before they were corrected.

@@ -6,8 +6,8 @@
 //! rounds are then ignored.
 //!
 //! Most changes raise only the version of the jobs. Update jobs are the exception: partitions must know
-//! whether such a job runs, so its changes of state raise the catalog's version too. The commands carry the
-//! time, so that applying them is deterministic.
+//! whether such a job runs, so its changes of state raise the catalog's version too. The flag in a [`Change`]
+//! asks for that. The commands carry the time, so that applying them is deterministic.
 
 use std::sync::Arc;
 
@@ -26,7 +26,8 @@ use crate::{
 /// Restarts the jobs whose finished work may be undone, because a partition has lost writes and begun a new
 /// generation.
 ///
-/// - An update has lost its positions together with the rows, so no row is updated twice (protocol rule 83).
+/// - An update has lost its record of progress together with the rows, so starting over updates no row twice
+///   (protocol rule 83).
 /// - A rebuild may have read rows that are gone (rule 91).
 /// - The rows that an erasure has removed may be back (rule 95).
 pub(super) fn follow_generations(catalog: &mut Catalog) {
@@ -38,7 +39,8 @@ pub(super) fn follow_generations(catalog: &mut Catalog) {
         job.generations = generations;
     }
 
-    // An erasure drops the hashes of its entities when its purge is enforced, and cannot start over then.
+    // An erasure drops the hashes of its entities when its purge, the deletion of old logs and snapshots, is
+    // enforced. It cannot start over then.
     let lacks_entities =
         |job: &Job| job.is_erasing() && job.erasure().is_some_and(|erasure| erasure.subjects.tags.is_empty());
     fail(
@@ -249,8 +251,8 @@ fn add_part(job: &mut Job, part: &JobPart) {
 
 /// Begins the next stage of a job, or ends the job.
 fn end_stage(job: &mut Job, at: Timestamp) {
-    // A stage that has refused rows and changed none fails the job. Scoring jobs, which have a binding, are
-    // exempt, and so are rebuilds and verifications.
+    // A stage that has refused rows and changed none fails the job. Scoring jobs, the only ones with a
+    // `binding`, are exempt, and so are rebuilds and verifications.
     let changes_no_rows = job.is_rebuild() || job.is_verification();
     let has_only_refused = job.tally.done == 0 && job.tally.refused > 0;
     if job.binding.is_none() && !changes_no_rows && has_only_refused {
@@ -277,11 +279,12 @@ fn end_stage(job: &mut Job, at: Timestamp) {
     }
 }
 
-/// Lets new rows read the context features that a backfill has seeded, which are those added up to the schema
-/// `level`. Returns whether the map has changed.
+/// Lets new rows read the context features (windows over other entities) that were added up to the schema
+/// `level`. A backfill has just *seeded* them, that is, sent them the events of the stored rows. Returns
+/// whether the map has changed.
 ///
-/// The seed saw no expired rows. Each feature therefore gets the *horizon* of its section, the latest event
-/// time among those rows, and has a value only where its window does not reach back that far.
+/// The seed saw no expired rows. Each feature therefore gets a *horizon*, the latest event time among those
+/// rows, and has a value only where its window does not reach back that far.
 fn make_ready(catalog: &mut Catalog, id: MapId, level: SchemaId, horizons: &Horizons) -> bool {
     let Some(map) = catalog.stored.maps.get_mut(&id) else { return false };
     let Some(schema) = map.schema().cloned() else { return false };

@@ -77,6 +77,7 @@ fn file_of(parent: &Map, latest: &Latest) -> Result<MapFile> {
         columns.push(if columns.is_empty() { copy } else { copy.nullable() });
     }
     if latest.silent_after_ms.is_some() {
+        // With `silent_after`, a further column says whether the entity has stopped sending events.
         columns.push(Column::new(SILENT, Kind::Bool).nullable());
     }
 
@@ -88,7 +89,8 @@ fn file_of(parent: &Map, latest: &Latest) -> Result<MapFile> {
     })
 }
 
-/// The type of a column that the latest map copies from its parent. Hidden columns and labels are refused.
+/// The type of a column that the latest map copies from its parent. Hidden columns are refused, and so are
+/// labels, whose values become known only after the row was scored.
 fn copied_kind(parent: &Map, schema: &Schema, name: &str) -> Result<Kind> {
     let column = &schema.columns()[schema.require(name)?];
     if column.is_hidden() {

@@ -5,8 +5,10 @@
 //! accepts only changes under which they stay valid: a map keeps all its schemas, and a new one can only add
 //! nullable columns. The key never changes.
 //!
-//! `features` and `enrichment` evolve the derived columns, which the grid fills. `latest` maintains the map
-//! with the newest event of each entity, if the file declares one.
+//! `features` and `enrichment` evolve the derived columns, which the grid fills: rolling features, values
+//! read from other partitions, and computed columns. One that a file no longer defines is *retired*, and an
+//! added one is computed for the stored rows by a *backfill* job. `latest` maintains the *latest map*, with
+//! the newest event of each entity, if the file declares one.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -106,7 +108,8 @@ pub(super) fn add(catalog: &mut Catalog, file: &MapFile, latest_of: Option<MapId
         erased_at: None,
         latest_of,
     };
-    // A new map has no rows, so none of its features waits for a backfill.
+    // `level` is the newest schema that has added to the enrichment, and `ready` the newest whose features
+    // new rows may read. A new map has no rows, so none of its features waits for a backfill.
     map.enrichment.ready = map.level();
     catalog.stored.map_ids.insert(map.name.clone(), id);
     catalog.stored.maps.insert(id, Arc::new(map));
@@ -317,7 +320,7 @@ pub(crate) fn drop(catalog: &mut Catalog, name: &str) -> Result<()> {
     let was_erasing = jobs::active(catalog).any(|job| is_erasure(job));
     jobs::fail(catalog, is_erasure, "the map was dropped; the log is purged all the same");
     jobs::fail(catalog, |job| job.map == id, "the map was dropped");
-    // The erased rows are still in the logs, and the failed erasure will not purge them.
+    // The erased rows are still in the logs, and the failed erasure will not purge (delete) those logs.
     if was_erasing {
         catalog.begin_purge(id);
     }

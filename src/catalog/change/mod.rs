@@ -94,6 +94,7 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
         }
         Command::EnforcePurge(purge) => Ok((Response::Done, catalog.enforce_purge(*purge))),
         Command::ResetTime => {
+            // The reset takes effect at the version that this command creates.
             catalog.time_reset = CatalogVersion(catalog.version.0 + 1);
             Ok((Response::Done, true))
         }

@@ -6,6 +6,8 @@
 //!
 //! The catalog holds only the description of a version. The nodes have stored and tested its file before the
 //! command is proposed.
+//!
+//! A [`Change`] holds the response, and whether the catalog's version must increase.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -139,6 +141,8 @@ pub(crate) fn follow_aliases(catalog: &mut Catalog, name: &str) -> Result<()> {
         if Some(version.version) == binding.model_version {
             continue;
         }
+        // A candidate is a revision that is being compared with the stable one, which must not change
+        // meanwhile.
         if let Some(candidate) = &binding.candidate {
             return Err(in_rollout(
                 candidate,
@@ -297,6 +301,8 @@ fn check_version(version: &ModelVersion) -> Result<()> {
     Ok(())
 }
 
+/// Checks the label of a classifier's negative class: it has a limited length, and no element has the same
+/// name.
 fn check_negative_class(output: &OutputSignature) -> Result<()> {
     match &output.negative_class {
         Some(class) if class.len() > MAX_PORT_NAME_BYTES || output.elements.contains(class) => {

@@ -4,8 +4,9 @@
 //! decided for, and is refused for any other. So a late report of a failure cannot take down a node that has
 //! restarted meanwhile (protocol rule 1).
 //!
-//! These commands raise the placement version rather than the catalog's. `failover` works out what a failure
-//! or a restart means for the node's partitions.
+//! These commands raise the placement version rather than the catalog's, so most return `false` beside their
+//! response. `failover` works out what a failure or a restart means for the node's partitions. In this file,
+//! `held` is the configuration of a partition: which nodes hold it, and in which roles.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -120,7 +121,7 @@ pub(super) fn start(
     *member = Member { is_stale, cut_from, ..Member::started(node, incarnation) };
 
     // A node that keeps its rows on disk and reports none has lost its files, which an operator may put back.
-    // Its replicas count as damaged, so that it is remembered as their former holder.
+    // Its replicas count as damaged, so that the partitions remember that it may still have a copy.
     let missing = Inventory::missing();
     let found = match found {
         None if was_durable && member.is_durable() => Some(&missing),
@@ -248,7 +249,8 @@ pub(super) fn set_link_fault(
         restarts::note_failure(catalog, node);
     }
 
-    // A learner behind a bad link would hold up its partition until the long timeout of learners.
+    // A learner (a replica that is still receiving its copy) behind a bad link would hold up its partition
+    // until the long timeout of learners.
     let mut configurations = catalog.configurations().to_vec();
     for held in &mut configurations {
         let mut learners = held.learners.clone();
@@ -302,15 +304,15 @@ pub(super) fn member_at(
     Ok(member)
 }
 
-/// Begins the term of a new control leader. Promotions that were decided in earlier terms are refused from
-/// now on.
+/// Begins the term of a new leader of the control group, the Raft group that orders these commands.
+/// Promotions that were decided in earlier terms are refused from now on.
 pub(super) fn lead(catalog: &mut Catalog) -> Change {
     catalog.term = SupervisorTerm(catalog.term.0 + 1);
     bump_placement(catalog);
     Ok((Response::Leads { term: catalog.term }, false))
 }
 
-/// Activates a newer format, provided that every node that is up knows it.
+/// Activates a newer format of commands and messages, provided that every node that is up knows it.
 pub(super) fn upgrade(catalog: &mut Catalog, format: Format) -> Change {
     if let Some(old) = catalog.members().find(|member| member.is_up() && member.node.format < format) {
         return Err(Error::conflict(format!("the node `{}` does not know format {format}", old.node.name)));

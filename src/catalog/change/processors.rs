@@ -3,6 +3,8 @@
 //! An entry processor is a WebAssembly module that reads and changes one row on its primary. The catalog
 //! numbers the versions of each processor, and holds only the digest and the size of their modules. An alias
 //! is a movable name for a version.
+//!
+//! A [`Change`] holds the response, and whether the catalog's version must increase.
 
 use std::{collections::BTreeMap, sync::Arc};
 

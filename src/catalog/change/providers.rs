@@ -1,8 +1,8 @@
 //! OpenID Connect providers, and the users who log in through them.
 //!
 //! Nobody creates such a user. A node that has verified a token proposes its claims, and the catalog records
-//! the user with the grants that the provider's spec gives to its groups. The record gives the user an id,
-//! under which it can own jobs and connectors.
+//! the user with the grants (permissions) that the provider's spec gives to its groups. The record gives the
+//! user an id, under which it can own jobs and connectors.
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -7,8 +7,12 @@
 //!
 //! When the last replica has left in this way, the partition is recovered. Each former holder *offers* the
 //! end of its log, and the copy that reaches furthest begins the next *generation* of the partition. That
-//! copy may lack the last acknowledged writes. The new generation therefore skips far ahead in its seqs, so
-//! that a row version which a client has seen is never given to another write.
+//! copy may lack the last acknowledged writes. The new generation therefore skips far ahead in its *seqs*,
+//! the sequence numbers of its entries, which are also the versions of rows. So a row version which a client
+//! has seen is never given to another write.
+//!
+//! `held` is the configuration of a partition. Its *in-sync* and *eligible* replicas have every committed
+//! entry, and its *learners* are still receiving their copies.
 
 use std::sync::Arc;
 
@@ -66,7 +70,7 @@ fn integrity(held: &Configuration, found: FoundReplica) -> Integrity {
     if is_inherited_copy { found.integrity } else { Integrity::Damaged }
 }
 
-/// Lets a complete replica keep its role. A primary is promoted again, which begins a new tenure, because it
+/// Lets a complete replica keep its role. A primary is promoted again, as if it were a new one, because it
 /// may have sent entries that it had not logged.
 fn resume(held: &mut Configuration, node: NodeId) {
     if held.primary_node() == Some(node) {
@@ -125,6 +129,7 @@ pub(super) fn recover_partitions(catalog: &mut Catalog) {
             // Nobody has a copy to offer, so the partition stays lost until an operator resets it.
             None => Configuration { is_recovering: false, ..held.clone() },
         };
+        // Source connectors go on from the offsets that the recovered copy has applied.
         catalog.stored.connectors.pass_on_watermarks(partition, held.generation, next.generation);
         Arc::make_mut(&mut catalog.configurations)[partition] = next;
     }

@@ -70,8 +70,8 @@ fn keep_only(held: &mut Configuration, survivor: NodeId) {
     held.begin_epoch();
 }
 
-/// At the survivor's first start, lets each of its complete replicas begin a new generation through a
-/// recovery. Does nothing at any other start.
+/// At the survivor's first start, lets each of its complete replicas begin a new generation (a new history of
+/// the partition) through a recovery. Does nothing at any other start.
 ///
 /// The old cluster may have gone on without the survivor, and a recovery skips the row versions that it may
 /// have used (protocol rule 42). This cannot happen earlier, because only the start tells which replicas are
@@ -91,8 +91,9 @@ pub(super) fn skip_versions(catalog: &mut Catalog, survivor: NodeId, found: Opti
             held.add_former_holder(survivor);
             held.is_recovering = true;
         }
-        // The delivery watermarks on the survivor's disk may name a generation that its catalog lacks. Events
-        // below a watermark count as delivered, so those of a lower generation would be skipped (rule 64).
+        // A partition keeps delivery watermarks: the last event that it has received from each other
+        // partition. Those on the survivor's disk may name a generation that its catalog lacks. Events below
+        // a watermark count as delivered, so those of a lower generation would be skipped (rule 64).
         held.generation.0 = held.generation.0.saturating_add(SKIPPED_IDS);
         held.begin_epoch();
     }

@@ -23,7 +23,7 @@ use crate::{
 /// down, and so gives up the rows that these may still have.
 pub(super) fn lost(catalog: &mut Catalog, unavailable: bool) -> Change {
     let up = catalog.up();
-    // Learners do not count: they do not have all rows.
+    // In-sync and eligible replicas have all rows. Learners are still receiving them, and do not count.
     let is_silent = |held: &Configuration| {
         held.in_sync.iter().chain(&held.eligible).all(|replica| !up.contains(&replica.node))
     };
@@ -42,9 +42,11 @@ pub(super) fn lost(catalog: &mut Catalog, unavailable: bool) -> Change {
     let configurations = Arc::make_mut(&mut catalog.configurations);
     for &partition in &partitions {
         let held = &mut configurations[partition];
-        // The next generation may lack records that sources have already read.
+        // The next generation may lack records that source connectors have already read, so their stored
+        // offsets in this partition are given up.
         catalog.stored.connectors.pass_on_watermarks(partition, held.generation, GIVEN_UP);
 
+        // A former holder is a node that no longer has a replica, but keeps an older copy on disk.
         if held.former.iter().any(|former| up.contains(&former.node)) {
             recover_among(held, &up);
             continue;
@@ -83,7 +85,7 @@ pub(super) fn renewed(configuration: &Configuration, replica: Replica) -> Config
     next
 }
 
-/// A replica with a new join id.
+/// A replica with a new join id, which tells it apart from earlier replicas on the same node.
 pub(super) fn fresh_replica(next_join: &mut u64, node: NodeId) -> Replica {
     let join = JoinId(*next_join);
     *next_join += 1;

@@ -26,8 +26,11 @@ pub(super) fn begin(catalog: &mut Catalog, restart: Restart) -> Change {
         return Ok((Response::Node { changed: false }, false));
     }
 
-    // The node is marked as draining in either case. Only `restart` keeps its replicas from being moved.
+    // The cluster waits only for a node that is healthy (`stays`) and keeps its rows on disk.
     let is_awaited = member.stays() && member.is_durable() && !is_any_stopping(catalog);
+
+    // The node is marked as draining in either case. Only `catalog.restart` keeps its replicas from being
+    // moved.
     let drained = drain(catalog, restart.node, restart.incarnation)?;
     catalog.restart = is_awaited.then_some(restart);
     Ok(drained)

@@ -114,15 +114,15 @@ fn check_empty(catalog: &Catalog) -> Result<()> {
     Ok(())
 }
 
-/// The stored resources with everything removed. The ids of splits stay used, because a partition that is
-/// behind may still have their watermarks.
+/// The stored resources with everything removed. The ids of the sources' splits (topic partitions or files)
+/// stay used, because a partition that is behind may still have offsets under them.
 fn emptied(stored: &Stored) -> Stored {
     let connectors = Connectors { last_id: stored.connectors.last_id, ..Connectors::default() };
     Stored { connectors, ..Stored::default() }
 }
 
-/// Begins a new, empty generation of every partition on its present nodes, with seqs far above `seq`, the
-/// highest of the backup.
+/// Begins a new, empty generation of every partition on its present nodes. Its sequence numbers, which are
+/// also the versions of its rows, begin far above `seq`, the highest of the backup.
 fn raise_versions(catalog: &mut Catalog, seq: Seq) -> Result<()> {
     check_empty(catalog)?;
     if !catalog.configurations.iter().all(|held| catalog.has_primary_up(held)) {
@@ -147,7 +147,7 @@ fn raise_versions(catalog: &mut Catalog, seq: Seq) -> Result<()> {
 }
 
 /// Installs the definitions of a backup in an empty cluster, and opens the restore. Connectors and backup
-/// schedules are restored paused.
+/// schedules are restored paused. `backup` is the id of the backup.
 fn begin(
     catalog: &mut Catalog,
     backup: u64,

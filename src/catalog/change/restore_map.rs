@@ -1,8 +1,9 @@
 //! Restores the metadata of one map of a backup into a running cluster (protocol rule 104).
 //!
-//! The map comes with its bindings, and with the model versions that they use. A restore replaces nothing: it
-//! is refused if a name is taken. Maps and bindings get new ids, so that no handle or log entry of a dropped
-//! map can reach the restored one. [`RestoredMap`] translates the ids of the backup into the new ones.
+//! The map comes with its *bindings*, which score its rows with models, and with the model versions that they
+//! use. A restore replaces nothing: it is refused if a name is taken. Maps and bindings get new ids, so that
+//! no handle or log entry of a dropped map can reach the restored one. [`RestoredMap`] translates the ids of
+//! the backup into the new ones.
 //!
 //! `restore` calls this module for the steps that differ from the restore of a whole backup.
 
@@ -26,6 +27,7 @@ use crate::{
 };
 
 /// Adds the map with its bindings and the model versions that the cluster lacks, and opens the restore.
+/// `part` is the map's share of the backup's metadata.
 pub(super) fn begin(
     catalog: &mut Catalog,
     backup: u64,
@@ -59,7 +61,8 @@ pub(super) fn begin(
     Ok(())
 }
 
-/// Refuses the restore if the name of one of its maps or bindings, or the number of a revision, is taken.
+/// Refuses the restore if the name of one of its maps or bindings is taken, or the number of a revision (one
+/// definition of a binding).
 fn check_names(catalog: &Catalog, part: &MapMetadata) -> Result<()> {
     let taken = |what: String| {
         Error::conflict(format!("the cluster has {what}, and a restore replaces nothing"))
@@ -99,6 +102,7 @@ fn take_ids(catalog: &mut Catalog, part: &MapMetadata) -> Result<RestoredMap> {
     for map in metadata.stored.maps.values() {
         maps.insert(map.id, MapId(take(&mut next.map, "map")?));
     }
+    // The ids are already taken, so this checks the last one, as `maps::add` would have.
     check_limit("map ids", next.map as usize - 1, MapId::MAX_MAPS as usize)?;
 
     let mut bindings = BTreeMap::new();
@@ -164,9 +168,9 @@ fn add_binding(catalog: &mut Catalog, saved: &Binding, restored: &RestoredMap) {
         }
     });
 
-    // A binding that follows an alias is pinned to its version, as by a rollback, if the alias has moved
-    // since the backup. It is also pinned in a copy under another name, where its candidate would otherwise
-    // keep the alias from moving.
+    // A binding that follows an alias, a movable name for a model version, is pinned to its version if the
+    // alias has moved since the backup. It is also pinned in a copy under another name. There a candidate
+    // revision that is being tried would otherwise keep the alias from moving.
     if let Some(alias) = saved.alias() {
         let is_copy = restored.target.map != restored.target.name;
         if is_copy || catalog.resolve(alias).ok().map(|model| model.version) != saved.model_version {

@@ -1,9 +1,10 @@
 //! The rollout of a binding's new revision: shadow, canary, promotion and rollback (protocol rules 80 and
 //! 81).
 //!
-//! The *stable* revision of a binding serves its map. A *candidate* is tried beside it: first as a *shadow*,
-//! which serves no row, then as a *canary*, which serves a percentage of the entities. It ends by being
-//! promoted to the stable revision or rolled back.
+//! A *binding* scores the rows of a map with a model, and each of its definitions is a numbered *revision*.
+//! The *stable* revision serves the map. A *candidate* is tried beside it: first as a *shadow*, which serves
+//! no row, then as a *canary*, which serves a percentage of the entities. It ends by being promoted to the
+//! stable revision or rolled back.
 //!
 //! Users drive these steps by hand, or start a *guarded* rollout. In that case the control leader judges each
 //! step by the limits in the binding's `[rollout]`, and proposes a verdict, which raises the percentage,
@@ -186,6 +187,7 @@ impl Rollout<'_> {
         self.catalog.stored.bindings.insert(stable.name.clone(), Arc::new(stable));
     }
 
+    /// Makes the candidate the stable revision. `event` is the text for the revision log.
     fn promote(&mut self, event: String) -> Result<()> {
         let promoted = self.stable.succeeded_by(Binding::clone(&self.candidate()?.binding));
         self.install(promoted, event)
@@ -233,8 +235,8 @@ impl Rollout<'_> {
 
     /// Makes a revision with a pinned model version the stable one.
     ///
-    /// A revision that only changes the rules has not chosen a model version, so it goes on following the
-    /// alias of the stable one.
+    /// A revision that only changes the decision rules has not chosen a model version, so it goes on
+    /// following the alias (the movable name of a version) that the stable one follows.
     fn install(&mut self, mut binding: Binding, event: String) -> Result<()> {
         let stable = self.stable;
         let keeps_alias = stable.alias().is_some()

@@ -9,7 +9,7 @@ use embergrid_types::{Error, SessionId};
 use super::Change;
 use crate::{command::Response, limits::MAX_SESSION_BLOCK, state::Catalog};
 
-/// Grants the next `count` ids.
+/// Grants the next `count` ids. No definition changes, so the catalog's version stays.
 pub(super) fn grant(catalog: &mut Catalog, count: u32) -> Change {
     if !(1..=MAX_SESSION_BLOCK).contains(&count) {
         return Err(Error::invalid(format!("a block of {count} sessions cannot be granted"))

@@ -1,4 +1,5 @@
-//! Local users, their grants and their access tokens. The catalog keeps only the digest of a token.
+//! Local users, their grants (permissions such as `write:payments`) and their access tokens. The catalog
+//! keeps only the digest of a token.
 //!
 //! A job runs with the grants of its owner, so a user's jobs are paused when the user is removed or loses a
 //! grant that they need. A cluster with users always keeps an administrator, who can manage the others.
@@ -61,7 +62,8 @@ pub(super) fn pause_denied_jobs(catalog: &mut Catalog, user: &User) {
     jobs::pause_all(catalog, is_denied, &format!("its user `{}` has lost a grant that it needs", user.name));
 }
 
-/// Pauses the jobs of a user who was removed, and takes the user off the authors of its connectors.
+/// Pauses the jobs of a user who was removed, and takes the user off the authors of connectors: the users who
+/// have created or changed them.
 pub(super) fn disown(catalog: &mut Catalog, user: &User) {
     catalog.connector_authors.retain(|(author, _)| *author != user.id);
     jobs::pause_all(

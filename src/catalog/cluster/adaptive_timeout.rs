@@ -4,14 +4,14 @@
 const GAP_FACTOR: u64 = 2;
 /// The largest timeout, as a multiple of the configured one.
 const MAX_FACTOR: u64 = 4;
-/// Every heartbeat decays the timeout by this fraction, which halves it within ninety heartbeats.
+/// Every heartbeat reduces the timeout by `1 / DECAY`, which halves it within ninety heartbeats.
 const DECAY: u64 = 128;
 
 /// Adaptive failure timeout: twice the longest recent gap between heartbeats, at least the configured timeout
 /// and at most four times that.
 ///
 /// A node that is starved of CPU time becomes slow before it misses a fixed timeout. Failing it would slow it
-/// further, since its replicas would have to be filled again.
+/// further, since its replicas would have to be copied to it again.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct AdaptiveTimeout {
     us: u64,

@@ -43,7 +43,8 @@ impl Catalog {
         moves
     }
 
-    /// The move to make in place of a planned one, because the plan knows nothing of bad links (rule 106).
+    /// Adjusts a planned move for bad links, the pairs of live nodes that cannot reach each other, of which
+    /// the plan knows nothing (rule 106). Returns `None` if the partition should stay as it is.
     fn around_bad_links(
         &self,
         configuration: &Configuration,
@@ -55,8 +56,9 @@ impl Catalog {
         let primary = configuration.primary_node()?;
 
         if !self.is_cut(primary, target) {
-            // With three copies on three nodes, only the node between the two ends of the link can keep all
-            // in sync.
+            // Skip a hand-over to a node that cannot reach one of the replicas, if no spare node could take
+            // that copy. With three copies on three nodes, only the node that reaches both ends of the bad
+            // link can keep all of them in sync.
             let loses_copy = planned == Move::HandOver(target)
                 && staying.contains(&primary)
                 && staying.len() < self.replicas_wanted()
@@ -167,7 +169,7 @@ impl Configuration {
     }
 
     /// Whether a move is in progress: a hand-over, or a replica in excess of the wanted number, which is
-    /// being filled or yet to be dropped.
+    /// still receiving its copy or is yet to be dropped.
     pub(crate) fn is_moving(&self, wanted: usize) -> bool {
         self.successor.is_some() || self.in_sync.len() + self.learners.len() > wanted
     }

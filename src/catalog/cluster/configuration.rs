@@ -5,6 +5,10 @@
 //! acknowledge each one before it commits. Every replica has a *join id*, so that a node that leaves and
 //! returns is not mistaken for the replica that it was.
 //!
+//! A new replica is a *learner* while it is *filled* with a copy of the primary's state. A node that leaves
+//! the in-sync set but keeps its copy on disk is a *former holder*. A primary that has restarted from disk is
+//! *unverified* until it has compared its log with the other copies.
+//!
 //! The control leader's supervisor and the partition's own replicas propose [`Step`]s. A step applies only to
 //! the epoch for which it was decided, so a proposal that rests on an outdated configuration is refused.
 
@@ -145,7 +149,8 @@ pub enum Step {
         /// A backup or an eligible replica.
         join: JoinId,
     },
-    /// Reports the commit point of a copy that was waived. Proposed by its node.
+    /// Reports the commit point of a copy that the primary did not wait for (see `Waive`). Proposed by its
+    /// node.
     Compare {
         /// The node.
         node: NodeId,
@@ -255,6 +260,7 @@ impl Configuration {
             self.handed_over = false;
         }
         self.tenure += 1;
+        // As the primary, the node is no longer a former holder.
         self.remove_former_holder(node);
         self.successor = None;
 

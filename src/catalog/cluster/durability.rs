@@ -50,9 +50,9 @@ pub enum Integrity {
 /// The replicas that a node has found on its disk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inventory {
-    /// The partitions that the disk has a trace of.
+    /// The partitions of which the disk has any data.
     pub replicas: BTreeMap<PartitionId, FoundReplica>,
-    /// The integrity of all others. A replica that is complete and has left no trace is empty.
+    /// The integrity of all other partitions. If it is `Complete`, their replicas were simply empty.
     pub others: Integrity,
     /// The latest catalog version in their logs.
     pub catalog: CatalogVersion,
@@ -84,7 +84,8 @@ impl Inventory {
     }
 
     /// Whether the replicas were written under a later catalog than `catalog`, which must then be an old
-    /// copy. A cluster that was forced from one node's log accepts that, because its counters leap ahead.
+    /// copy. This is always false after an operator has forced a new cluster from one node's log, because
+    /// that makes the catalog's counters leap ahead.
     pub fn is_later_than(&self, catalog: &Catalog) -> bool {
         if catalog.is_forced {
             return false;

@@ -67,7 +67,8 @@ impl Catalog {
         .hint(format!("finish the upgrade; these nodes run the older release: {}", names.join(", "))))
     }
 
-    /// Refuses a node whose release does not support the active format.
+    /// Refuses the node `name` unless `known`, the latest format of its release, is the active format or the
+    /// next one.
     pub fn check_release(&self, name: &str, known: Format) -> Result<()> {
         if (self.format.0..=self.format.0.saturating_add(1)).contains(&known.0) {
             return Ok(());

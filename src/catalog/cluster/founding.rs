@@ -34,8 +34,8 @@ pub struct Founding {
     pub min_in_sync: u8,
     /// The node that proposes it.
     pub node: Node,
-    /// The other first members. The command counts as the first start of each node. A node that has restarted
-    /// since it was asked must register another start.
+    /// The other first members. The command counts as the first start of each node, so one that has restarted
+    /// since the proposer collected its details must register another start.
     pub others: Vec<Node>,
     /// The digest of the first administrator's access token; without one, clients need no token.
     pub administrator: Option<Digest>,

@@ -1,8 +1,9 @@
 //! The health of the cluster as one node currently observes it. Status, health checks and metrics all show
 //! this.
 //!
-//! The catalog alone is not enough: it only says which node should serve a partition, and without a quorum it
-//! does not change when nodes fail.
+//! The catalog alone is not enough: it only says which node should serve a partition, and it does not change
+//! when nodes fail while the *control group*, the Raft group that replicates it, has no quorum. So
+//! [`ClusterHealth`] combines it with the node's own [`Observations`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,7 +29,7 @@ pub struct Observations {
     pub lacks_voter: bool,
     /// The other members to which this node has no connection. They may have failed a moment ago.
     pub unreached: BTreeSet<NodeId>,
-    /// The bad network links between live nodes.
+    /// The pairs of live nodes that cannot reach each other.
     pub bad_links: BTreeSet<NetworkLink>,
 }
 
@@ -135,7 +136,7 @@ impl ClusterHealth {
         self.voters.contains(&node)
     }
 
-    /// The number of voters, and of those that are up.
+    /// Returns the number of all voters, and the number of voters that are up.
     pub fn votes(&self) -> (usize, usize) {
         (self.voters.len(), self.voters.iter().filter(|node| self.node(**node).is_up()).count())
     }

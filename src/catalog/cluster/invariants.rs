@@ -1,4 +1,9 @@
 //! Invariants of the catalog, checked by tests and by the simulator after every command.
+//!
+//! They concern the configurations of partitions. A partition's *in-sync* replicas have every committed
+//! entry, and an *eligible* one has left that set but lacks nothing. Each added replica gets a unique *join
+//! id*. The *epoch* counts the changes of a configuration, the *tenure* counts its primaries, and the
+//! *generation* rises when rows may have been lost.
 
 use std::collections::BTreeSet;
 
@@ -77,8 +82,9 @@ pub(crate) fn check_step(before: &Catalog, after: &Catalog) {
             continue;
         }
 
-        // Within a generation, a new replica is never in sync at once. The exception is a former holder to
-        // which a primary that is behind yields: it gets a new join id (rule 46).
+        // Within a generation, a new replica is never in sync at once. The exception is a node that has kept
+        // an earlier copy (a former holder): if the primary finds itself behind that copy, the node takes
+        // over under a new join id (rule 46).
         let has_returned =
             |replica: &Replica| replica.join == is.primary && was.former_holder(replica.node).is_some();
         assert!(

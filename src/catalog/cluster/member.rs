@@ -1,5 +1,8 @@
-//! The members of the cluster: what each node registers when it starts ([`Node`]), and what the control group
-//! has decided about it since ([`Member`]).
+//! The members of the cluster: what each node registers when it starts ([`Node`]), and what the control
+//! group, the Raft group that replicates the catalog, has decided about it since ([`Member`]).
+//!
+//! To *drain* a member is to move its partitions to other nodes. That happens before it is stopped, or
+//! because of a *bad link*: it and another live node cannot reach each other.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,8 @@
 //! The health of partitions as the catalog alone shows it, and the queries about nodes that placement needs:
 //! which are up, which may get replicas, which cannot reach each other, and how loaded they are.
+//!
+//! A partition's *in-sync* replicas are those that have every committed entry. Two live nodes that cannot
+//! reach each other have a *bad link*, and one of them is *drained*: its partitions move elsewhere.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -152,8 +155,8 @@ impl Catalog {
         configuration.primary_node().is_some_and(|node| self.is_up(node))
     }
 
-    /// The load of these nodes. Eligible replicas do not count: they will either be removed or be admitted
-    /// again.
+    /// Counts the primaries and replicas on these nodes. Eligible replicas, which have left the in-sync set
+    /// but lack nothing, do not count: they will either be removed or be admitted again.
     pub(crate) fn loads(&self, nodes: impl IntoIterator<Item = NodeId>) -> Loads {
         let mut loads = Loads::new(nodes, self.zones());
         for configuration in self.configurations.iter() {

@@ -1,8 +1,9 @@
 //! The part of a partition's configuration that tracks old copies on disk (protocol rules 40 to 42, and 46).
 //!
-//! A node that leaves the in-sync set keeps its copy, and is recorded as a [`FormerHolder`]. When it returns,
-//! it only has to catch up. If the partition loses all its in-sync replicas, each former holder makes an
-//! [`Offer`], and the newest copy begins the next generation.
+//! A node that leaves the in-sync set (the replicas that have every committed entry) keeps its copy, and is
+//! recorded as a [`FormerHolder`]. When it returns, it only has to catch up. If the partition loses all its
+//! in-sync replicas, each former holder makes an [`Offer`], and the newest copy begins the next *generation*:
+//! a new history of the partition, which may lack rows.
 //!
 //! A primary that has restarted from disk is *unverified* until it has compared its log with the other
 //! copies. If it gives up waiting for one, it has *waived* that copy, which may later turn out to have
@@ -75,7 +76,7 @@ pub enum Offer {
 /// The point at which a generation began.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GenerationStart {
-    /// The seq before its first entry.
+    /// The sequence number before its first entry.
     pub seq: Seq,
     /// The end of the log whose rows it has inherited; none if it began empty.
     pub inherited: Option<Position>,
@@ -102,7 +103,8 @@ impl Configuration {
         self.former.iter().any(|former| self.protects_copy(former.node))
     }
 
-    /// Whether the primary must hear from all other copies before it serves, however long that takes.
+    /// Whether the primary has restarted from a stale data directory, and so must hear from all other copies
+    /// before it serves, however long that takes.
     pub fn is_primary_distrusted(&self) -> bool {
         self.distrusted == Some(self.primary)
     }

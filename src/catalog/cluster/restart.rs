@@ -1,8 +1,9 @@
 //! Planned restarts (protocol rule 48): the cluster waits for a node instead of copying its replicas
 //! elsewhere.
 //!
-//! The node hands over its primaries and leaves the in-sync sets, but keeps its copies on disk. Its place in
-//! each partition is reserved, so that it only has to catch up when it is back.
+//! The node hands over its primaries and leaves the in-sync sets (the replicas that every commit waits for),
+//! but keeps its copies on disk. Its place in each partition is reserved, so that it only has to catch up
+//! when it is back.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_types::{Incarnation, NodeId};
@@ -16,7 +17,7 @@ use crate::state::Catalog;
 pub struct Restart {
     /// The node.
     pub node: NodeId,
-    /// Its incarnation that stops.
+    /// The run of the node that stops. Each start begins a new incarnation.
     pub incarnation: Incarnation,
     /// The longest wait for its next incarnation, in milliseconds.
     pub wait_ms: u64,

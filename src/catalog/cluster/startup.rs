@@ -28,8 +28,8 @@ pub enum Holdup {
 
 impl ClusterHealth {
     /// The reason why a node blocks a rolling restart, if any. Partitions without a current copy on a live
-    /// node do not count: waiting would not help them. Lack of memory still blocks, because the next stop
-    /// would lose rows.
+    /// node do not count: waiting would not help them. A copy that is missing for lack of memory does count,
+    /// because the next stop would lose rows.
     pub fn holdup(&self, catalog: &Catalog, node: NodeId) -> Option<Holdup> {
         let is_up = |node: NodeId| self.node(node).is_up();
         let hosts = catalog.members().filter(|member| self.node(member.node.id) == NodeState::Up).count();

@@ -7,14 +7,15 @@
 //! voter that is down is replaced as soon as a live node can take over. It is removed without replacement
 //! only if it has been down for long, and that leaves a smaller odd number of voters, all of them live.
 //!
-//! A draining voter is replaced too. Without a replacement it keeps its vote for its return, provided the
-//! others are a majority without it. Otherwise the live voters continue alone: of two nodes, the one that
-//! stays.
+//! A draining voter, one that is about to be stopped, is replaced too. Without a replacement it keeps its
+//! vote for its return, provided the others are a majority without it. Otherwise the group shrinks to its
+//! live voters: in a cluster of two nodes, the one that stays votes alone.
 //!
-//! The votes are spread as evenly as possible over the zones of the live nodes. If five voters would not
-//! survive the loss of a zone but three would, only three vote. A vote moves only to a node that has the log,
-//! in one change of membership, so the number of live voters does not drop on the way. The leader's vote
-//! never moves for this: some even spread includes it.
+//! The votes are spread as evenly as possible over the *zones* of the live nodes, the groups of nodes that
+//! may fail together. If five voters would not survive the loss of a zone but three would, only three vote. A
+//! vote moves only to a node that has the log, in one change of membership, so the number of live voters does
+//! not drop on the way. The leader's vote never moves for this, because there is always an even spread that
+//! includes it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,8 +36,8 @@ pub enum Standing {
     Ready,
     /// Not known to be down, but not caught up.
     Behind,
-    /// Down, but not for long, or drained because of a bad link. Some voters do not reach it, so a spare node
-    /// is the better voter.
+    /// Down, but not for long, or drained because it cannot reach another live node. Some voters do not reach
+    /// it, so a spare node is the better voter.
     Silent,
     /// Down for so long that it should lose its vote even without a replacement.
     Dead,
@@ -208,6 +209,7 @@ pub(crate) fn in_critical_zones(
 ) -> Vec<NodeId> {
     let live_voters: Vec<NodeId> = voters.intersection(live).copied().collect();
     let is_critical = |node: &NodeId| {
+        // `neighbours` counts the other voters in the node's zone, and the 1 is the node itself.
         let in_other_zones = live_voters.len() - 1 - zones.neighbours(*node, &live_voters);
         2 * in_other_zones <= voters.len()
     };

@@ -1,7 +1,11 @@
 //! Commands that change the catalog, and its responses.
 //!
-//! [`change`](crate::change) implements the effect of each command. [`submission`] wraps a command for the
-//! control group's log, so that it takes effect only once even if it is retried.
+//! The catalog is the cluster's metadata. The *control group*, a Raft group, puts the commands in order, and
+//! every node applies them. [`change`](crate::change) implements the effect of each command. [`submission`]
+//! wraps a command for the group's log, so that it takes effect only once even if it is retried.
+//!
+//! Commands about a node name its *incarnation*, the number of its start, so that a late one cannot affect a
+//! node that has restarted since.
 
 pub(crate) mod submission;
 
@@ -99,7 +103,8 @@ pub enum Command {
         /// The nodes that it cannot reach. An empty set ends the drain.
         cut_from: BTreeSet<NodeId>,
     },
-    /// Removes a member that is down and has no last copy. If it starts again, it joins as a new member.
+    /// Removes a member that is down and does not hold the last copy of any partition. If it starts again, it
+    /// joins as a new member.
     ForgetNode {
         /// The node.
         node: NodeId,
@@ -119,21 +124,24 @@ pub enum Command {
     Canary,
     /// A step of a restore.
     Restore(RestoreStep),
-    /// Resets every lost partition: it begins a new generation, with the best copy that a former holder
-    /// offers, or empty.
+    /// Resets every lost partition: it starts over with the best older copy that a node still has on disk, or
+    /// empty.
     ResetLost {
         /// Also resets every partition whose holders are all down, and discards the rows that they bring
         /// back. This waives a guarantee: a holder that only seems to be down may answer clients until its
         /// lease has run out.
         unavailable: bool,
     },
-    /// Resolves every divergence by discarding one side's writes since it began.
+    /// Resolves every divergence, in which a copy has committed entries that its partition has continued
+    /// without, by discarding one side's writes since it began.
     Resolve(Keep),
-    /// Sets partition time back to cluster time in every partition (protocol rule 56).
+    /// Sets the time that each partition's entries carry back to the time that the nodes agree on (protocol
+    /// rule 56).
     ResetTime,
-    /// Begins a purge of all that was removed so far (protocol rule 96).
+    /// Begins a purge, which deletes all that was removed so far from logs and snapshots too (protocol rule
+    /// 96).
     BeginPurge {
-        /// The map whose idempotency keys lose the removed rows in their answers.
+        /// The map whose removed rows are also taken out of the answers that are kept for retries.
         map: MapId,
     },
     /// Ends the grace period of a purge, and of all earlier ones.
@@ -194,7 +202,7 @@ pub enum Command {
         /// The reference for its outcomes, rules and labels; none for a candidate.
         shares: Option<ShareCounts>,
     },
-    /// Adds, advances, promotes or rolls back a revision of a binding.
+    /// Adds, advances, promotes or rolls back a revision of a binding, which ties a model to a map.
     Rollout(RolloutCommand),
     /// Forgets [surplus revisions](crate::binding::revision_log::retention::SurplusRevision) that a scan has
     /// found in no row.
@@ -239,7 +247,7 @@ pub enum Command {
     },
     /// Activates the announced CA, and removes the previous one.
     SwitchAuthority,
-    /// Grants a block of session ids.
+    /// Reserves a block of session ids, under which clients number their writes.
     GrantSessions {
         /// The size of the block.
         count: u32,
@@ -280,9 +288,9 @@ pub enum Response {
     },
     /// The outcome for each resource of the set, in its order.
     Applied(Vec<Outcome>),
-    /// The set or the rollout was not applied, because one of its resources has changed since its preview.
-    /// This is not an error, so that it passes through the log: the node that proposed the set has caught up
-    /// when it gets the response.
+    /// The set of resources or the rollout was not applied, because one of its resources has changed since
+    /// its preview. This is not an error, so that it passes through the log: the node that proposed it has
+    /// caught up when it gets the response.
     Outdated,
     /// The model version exists.
     Model {

@@ -1,5 +1,8 @@
 //! The commands that change the state of a connector.
 //!
+//! A *connector* is a source, which reads records from an external system into a map, or a sink, which writes
+//! a map's changes to one.
+//!
 //! Users pause, resume and reset a connector. The *task* that runs it on some node reports its progress: the
 //! *splits* of a source (its ordered sequences of records, such as files), or the checkpoints of a sink.
 //! Those commands carry a [`TaskId`], so that the catalog can refuse a task that is outdated.
@@ -43,10 +46,10 @@ pub enum ConnectorCommand {
     Fail(TaskId, Error),
     /// The home task of a source, the one that finds its splits, opens and closes some.
     Splits(TaskId, SplitChange),
-    /// The task of a table's source is about to load rows as history, at this time. It starts the backfill
-    /// that replays them.
+    /// The task of a source that reads a database table is about to load its old rows, at this time. This
+    /// starts the backfill, the job that computes their context from earlier events.
     LoadsHistory(TaskId, Timestamp),
-    /// The task of a table's source has no snapshot left to read, for a map with so many
+    /// The task of such a source has finished reading the whole table, for a map with this number of
     /// [written columns](super::Source::filled_columns).
     Filled(TaskId, usize),
     /// Any task of a source reports the [labels](super::Source::labels) that its table has columns for.
@@ -79,7 +82,7 @@ impl Connector {
 /// An atomic change of a source's splits. Repeating it has no further effect.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SplitChange {
-    /// The splits to close, which drops their watermarks.
+    /// The splits to close, which drops their watermarks: the offsets up to which their records were applied.
     pub close: Vec<SplitId>,
     /// The splits to open after that, in order. One whose identity is open is left as it is.
     pub open: Vec<Split>,

@@ -1,4 +1,5 @@
-//! Decides what a source does to its map when a record is deleted upstream (protocol rule 97).
+//! Decides what a source connector, which reads an external system into a map, does when a record is deleted
+//! upstream (protocol rule 97).
 //!
 //! A *state map* mirrors its upstream, so the row is removed. An *event map* records what has happened, and a
 //! source never removes an event from it. There, a delete can at most change labels: the columns whose values
@@ -24,6 +25,7 @@ pub enum DeleteEffect {
 impl DeleteEffect {
     /// The effect for a source of this map.
     pub fn of(spec: &SourceSpec, map: &Map) -> Self {
+        // `set` lists the columns that an update may write. Without it, that is all of them.
         let is_set = |label: &String| spec.set.as_ref().is_none_or(|set| set.contains(label));
         let asks_for_removals = spec.tombstones == Tombstones::Remove && !spec.follows_table();
 

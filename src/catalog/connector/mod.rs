@@ -4,8 +4,12 @@
 //! connection into a map, or a *sink*, which writes a map's changes to one.
 //!
 //! The catalog holds their definitions and the state that must survive a move to another node. For a source,
-//! that is its [`Split`]s. The last applied offset of a split, its *watermark*, is not here: each partition
-//! commits it together with the rows. For a sink, it is the last reported [`Checkpoint`].
+//! that is its [`Split`]s, the ordered sequences of records that it reads. The last applied offset of a
+//! split, its *watermark*, is not here: each partition commits it together with the rows. For a sink, it is
+//! the last reported [`Checkpoint`].
+//!
+//! A partition begins a new *generation* when it may have lost rows, and watermarks with them. So a source
+//! records the generations whose watermarks it trusts.
 
 pub(crate) mod command;
 pub(crate) mod deletes;
@@ -135,7 +139,8 @@ pub struct Connector {
     pub name: String,
     /// The map that it writes or follows.
     pub map: MapId,
-    /// The map of its dead letters, with the columns of `ingest::DeadLetter`.
+    /// The map of its dead letters, the records that it has given up, with the columns of
+    /// `ingest::DeadLetter`.
     pub dead_letters: MapId,
     /// The key that tells its own letters from other rows of that map.
     pub seal_key: SealKey,
@@ -165,15 +170,15 @@ pub struct Source {
     pub connector: Connector,
     /// Its definition.
     pub spec: SourceSpec,
-    /// The position that its home task has to find before anything is read. The next
-    /// [`SplitChange`](command::SplitChange) clears it.
+    /// The position that its home task (the task that finds its splits) has to find before anything is read.
+    /// The next [`SplitChange`](command::SplitChange) clears it.
     pub seek: Option<Seek>,
     /// Whether it was last reset with `--force`. Its snapshot of a whole table then also inserts the events
     /// that may have expired or been erased (protocol rule 98).
     pub is_forced: bool,
-    /// For a table: how many of the map's written columns the stored rows have from it. It is 0 while all
-    /// rows are being read, and falls behind when the map gains a column. Backfills
-    /// [wait](Catalog::awaited_source) until it has caught up.
+    /// For a source that reads a table: the number of the map's written columns that it has filled in for all
+    /// stored rows. It is 0 while the table is being read, and falls behind when the map gains a column.
+    /// Backfills [wait](Catalog::awaited_source) until it has caught up.
     pub filled_columns: usize,
     /// The labels that the source maps from columns of its table, and therefore owns (protocol rule 97). A
     /// spec does not list the columns of its table, so the task reports them.
@@ -222,11 +227,11 @@ pub struct Sink {
     pub generation: u32,
     /// The start position of this generation.
     pub start: SinkStart,
-    /// The last checkpoint that a task has reported. The target has this sequence number or a later one, or
-    /// it has lost it.
+    /// The last checkpoint that a task has reported. If the target's own checkpoint has a lower sequence
+    /// number, the target has lost data.
     pub checkpoint: Option<Checkpoint>,
-    /// Set by `resume --skip`: the next overrun or lost checkpoint does not fail the sink. The next reported
-    /// checkpoint clears it.
+    /// Set by `resume --skip`: the next overrun (falling behind the retained log) or lost checkpoint does not
+    /// fail the sink. The next reported checkpoint clears it.
     pub may_skip: bool,
 }
 

@@ -1,4 +1,8 @@
-//! Glob patterns over relative paths: the files that a source reads.
+//! Glob patterns over relative paths, which select the files that a source connector reads from a directory
+//! or a bucket.
+//!
+//! Patterns come from users, so they cannot leave that directory, and matching does not backtrack across
+//! directory levels.
 
 use std::collections::BTreeSet;
 
@@ -48,7 +52,8 @@ impl Pattern {
         Ok(Pattern { text: text.to_owned(), names, prefix: prefix.to_owned(), depth })
     }
 
-    /// The pattern of a sink's numbered files.
+    /// The pattern of the Parquet files that a sink writes, which are named by a sequence number of 20
+    /// digits.
     pub fn of_sink(sink: &SinkSpec) -> Result<Self> {
         Pattern::new(&format!("{}{}.parquet", glob::Pattern::escape(&sink.directory()), "[0-9]".repeat(20)))
     }

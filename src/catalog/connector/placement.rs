@@ -1,8 +1,11 @@
 //! The nodes that run connectors (protocol rule 75).
 //!
+//! A *connector* is a source, which reads an external system into a map, or a sink, which writes a map's
+//! changes to one. A *split* is one ordered sequence of a source's records, such as a topic partition.
+//!
 //! Every connector, and every split of a Kafka source, has a *home partition* and runs on the node of its
-//! primary. So it fails over and is rebalanced with that partition. Splits that are merged share the home
-//! partition of their source.
+//! primary. So it fails over and is rebalanced with that partition. Splits that are merged by event time
+//! share the home partition of their source.
 
 use embergrid_api::resource::{
     connection::{ConnectionSpec, FilesConnection},
@@ -82,7 +85,7 @@ impl Catalog {
     }
 
     /// The primary of the home partition, or of the next partition whose primary can use the connection.
-    /// `home` counts modulo the partitions.
+    /// The home partition is `home` modulo the number of partitions.
     pub(crate) fn task_node(&self, home: u64, connection: &str) -> Option<NodeId> {
         let connection = self.connection(connection).ok()?;
         let is_able = |member: &&Member| {

@@ -1,8 +1,9 @@
-//! Refuses sources whose old or repeated records would silently give wrong features.
+//! Refuses source connectors whose old or repeated records would silently give wrong features.
 //!
 //! There are two dangers. A map with `[context]` reads the present state of other entities for each write,
-//! which is wrong for a record from the past. And an event map recognizes a repeated record only while its
-//! row exists, so after the row has expired, the record counts twice in rolling features.
+//! which is wrong for a record from the past. And an *event map*, whose rows are fixed by their first write,
+//! recognizes a repeated record only while its row exists. After the row has expired, the record counts twice
+//! in *rolling features*, the aggregates over an entity's earlier events.
 
 use embergrid_api::resource::{
     connection::ConnectionSpec,
@@ -21,9 +22,12 @@ pub(crate) struct RereadRules<'a> {
 }
 
 impl RereadRules<'_> {
-    /// Refuses a backlog in a map with `[context]`, unless the source is `live`: a merge orders only its own
-    /// events, while lookups, labels and the events of other writers are those of the present. The events of
-    /// a table are loaded as history.
+    /// Refuses to read records from the past into a map with `[context]`, unless the spec accepts that with
+    /// `live`.
+    ///
+    /// Merging the source's records by event time does not help: lookups, labels and the events of other
+    /// writers are still those of the present. A database table is exempt, because its events are loaded as
+    /// history, and get their context from a replay.
     pub(crate) fn check_live(&self, start: Start) -> Result<()> {
         let enrichment = &self.map.enrichment;
         let has_context = enrichment.windows().next().is_some() || enrichment.lookups().next().is_some();

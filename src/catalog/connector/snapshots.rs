@@ -1,8 +1,9 @@
-//! The snapshots of tables, as far as the rest of the catalog depends on them (protocol rule 98).
+//! Coordinates backfills with the source connectors that copy a whole database table, a *snapshot*, into a
+//! map (protocol rule 98).
 //!
-//! A backfill reads the stored rows once. If it ran while a source is still loading them, or filling in a new
-//! column, the windows would lack those values for good. So the catalog knows how far each source has come,
-//! and backfills wait for it.
+//! A *backfill* is the job that computes features from the stored rows, which it reads once. If it ran while
+//! a source is still loading them, or filling in a new column, the features would lack those values for good.
+//! So the catalog knows how far each source has come, and backfills wait for it.
 
 use std::sync::Arc;
 
@@ -25,8 +26,8 @@ impl Map {
 }
 
 impl NewJob {
-    /// The backfill that replays the rows which a source loads as history. None without context: those rows
-    /// are then complete.
+    /// The backfill that computes the context (the values read from other entities and maps) of the old rows
+    /// that a source loads. `None` if the map has no context: those rows are then complete.
     pub fn replay(map: &Map, at: Timestamp) -> Option<Self> {
         if map.enrichment.sections.is_empty() {
             return None;
@@ -64,7 +65,8 @@ impl Catalog {
             return Vec::new();
         }
 
-        // A label is meant to follow its table.
+        // A label, a column that becomes known after the event, is meant to follow its table and needs no
+        // warning.
         let added: Vec<&str> = new.columns()[..new.data_columns()]
             .iter()
             .map(|column| column.name.as_str())

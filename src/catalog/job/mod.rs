@@ -5,6 +5,11 @@
 //! records only this progress, so after a failover the new primary takes up the partitions that are still
 //! open.
 //!
+//! Several jobs concern *rolling features*, the aggregates over the earlier events of an *entity* such as a
+//! card. They are read from a *window state*, the stored summary of that entity's events. A row's *context*
+//! is the values that it copies from other partitions, and a *section* is one such read. A *binding* ties a
+//! model to a map.
+//!
 //! Two kinds of job have a module for their own state: [`verification`] has the findings and the schedule of
 //! verifications, and [`rebuild_scope`] selects the window states that a rebuild replaces.
 
@@ -87,8 +92,8 @@ pub struct Job {
     pub condition: Option<String>,
     /// The definition of the binding that it works under, if any. It fails when that is replaced.
     pub binding: Option<BindingId>,
-    /// The map's [level](crate::map::Map::level) when the job was started. The features that were added up to
-    /// that level are ready once they are seeded.
+    /// The map's [level](crate::map::Map::level), the schema of its last added column, when the job was
+    /// started. The features that were added up to that level are ready after the stage [`JobStage::Seed`].
     pub level: SchemaId,
     /// The job's stages, in order.
     pub stages: Vec<JobStage>,
@@ -116,7 +121,8 @@ pub struct Job {
     pub(crate) refused_earlier: u64,
     /// The first reported reason for refusing a row.
     pub refusal: Option<String>,
-    /// Whether a purge has taken all values of rows out of this record.
+    /// Whether a purge, which deletes the traces of erased rows, has taken all values of rows out of this
+    /// record.
     pub is_redacted: bool,
     /// The [result](JobPart::result) of a backtest that has ended.
     pub result: Option<String>,
@@ -150,7 +156,7 @@ pub enum JobTask {
     Score {
         /// The binding's name. Each row is scored by the model version that is current at that time.
         binding: String,
-        /// Whether it also replaces the scores behind decisions.
+        /// Whether it also replaces the scores on which a stored decision rests.
         includes_decided: bool,
     },
     /// Computing features that were added after the rows, and the context of rows that were loaded as
@@ -252,7 +258,7 @@ pub enum JobStage {
     RebuildContext,
     /// Each partition rebuilds the window states of the map's own entity.
     RebuildRolling,
-    /// Each partition brings the live window states up to the added features.
+    /// Each partition sends its old events to the live window states of the added features.
     Seed,
     /// Each node computes the context of its rows from the events of all partitions.
     Replay,
@@ -284,7 +290,7 @@ impl JobStage {
         )
     }
 
-    /// Whether one pass takes all partitions of a node, because it asks all other nodes.
+    /// Whether one pass covers all partitions of a node together, because it has to contact all other nodes.
     pub fn spans_node(self) -> bool {
         matches!(
             self,
@@ -316,7 +322,7 @@ impl JobStage {
     }
 }
 
-/// The results of rows, by number.
+/// The number of rows with each result.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobTally {
     /// Rows with a score of the binding, from the job or from a later write; or rows that were updated.
@@ -329,7 +335,7 @@ pub struct JobTally {
     pub kept: u64,
     /// Rows that erased entities have written during their erasure.
     pub later: u64,
-    /// Corrected rows in which windows have counted an old value. They are also `done`.
+    /// Corrected rows whose old value the rolling features have already counted. They are also `done`.
     pub uncounted: u64,
 }
 

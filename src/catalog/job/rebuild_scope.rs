@@ -12,7 +12,8 @@ use xxhash_rust::xxh3::xxh3_64;
 /// Some or all window states of a map.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RebuildScope {
-    /// The map or the [sections](MapId::section) that keep them.
+    /// The ids under which the states are stored: the map's own, or those of its [sections](MapId::section),
+    /// which keep windows over further entities, such as the merchant.
     pub ids: Vec<MapId>,
     /// The hashes of the entities; empty for all.
     hashes: BTreeSet<u64>,

@@ -1,5 +1,5 @@
 //! The findings and the schedule of verifications: the jobs that compare a map's stored features and live
-//! window states with recomputed ones.
+//! window states (the summaries of each entity's events, from which features are read) with recomputed ones.
 //!
 //! The records of a map's recent verifications are the only state. Every node reads from them the metrics,
 //! and whether the next one is due.
@@ -21,7 +21,7 @@ use crate::{map::Map, state::Catalog};
 pub struct Findings {
     /// The results of each check, by the name of the feature.
     checks: BTreeMap<Check, BTreeMap<String, FeatureFindings>>,
-    /// The number of rows that a correction has marked.
+    /// The number of rows that are marked as corrected: an audited write has changed their event afterwards.
     pub corrected_rows: u64,
 }
 
@@ -32,7 +32,8 @@ pub struct FeatureFindings {
     pub compared: u64,
     /// The number of those that differ.
     pub differing: u64,
-    /// The number of those that are unequal within the precision of folded events.
+    /// The number of compared values that are unequal, but only within the precision that is lost when old
+    /// events are summarized.
     pub approximate: u64,
     /// The number of values that were missing on either side.
     pub skipped: u64,

@@ -1,5 +1,10 @@
 //! The definition of a map as the catalog stores it: its keys, schemas, derived columns and expiry.
 //!
+//! Besides the columns that clients write, a map may have *derived* ones: *rolling features* (aggregates over
+//! the earlier events of an entity, such as a card), *context* (values read from other partitions, each read
+//! being a *section*), and computed columns. A derived column that leaves the definition is *retired*, and
+//! *revived* if it returns. A *backfill* is the job that computes added columns for the stored rows.
+//!
 //! Two operations on the rows of a map also keep state in the catalog. [`processor`] has the entry
 //! processors, which are WebAssembly modules that change a row in place. [`purge`] tracks the removal of
 //! erased rows and dropped maps from the logs and snapshots of all nodes.
@@ -34,7 +39,7 @@ pub struct Map {
     pub key_name: Option<String>,
     /// The type of its keys; any type if none.
     pub key_kind: Option<KeyKind>,
-    /// Whether its rows are indexed by their affinity.
+    /// Whether its rows are indexed by their affinity, the part of the key that selects the partition.
     #[serde(default)]
     pub has_affinity_index: bool,
     /// The type of its values.
@@ -151,7 +156,7 @@ impl Map {
     }
 
     /// The map's *level*: the schema in which its last column was added or revived. A row that is written now
-    /// sends its events to the series of all features up to this level.
+    /// counts in all features up to this level.
     pub fn level(&self) -> SchemaId {
         self.schema().map_or(SchemaId::default(), |schema| self.enrichment.level(schema))
     }
@@ -223,6 +228,7 @@ impl Map {
         let key = self.key_name.as_deref().unwrap_or_default();
         let time = self.rolling.as_ref().map_or("", |rolling| &rolling.time);
 
+        // The length of the key's name keeps it apart from the name of the time column.
         let parts = format!("{cluster} {id} {schema} {kind} {} {key}{time}", key.len());
         let mut token = Digest::of(parts.as_bytes()).to_string();
         token.truncate(16);

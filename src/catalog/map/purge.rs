@@ -55,7 +55,8 @@ impl Purge {
         self.enforced < self.begun
     }
 
-    /// Whether an answer from this catalog version is purged. One whose map is unknown may be of any map.
+    /// Whether an answer that is kept for retries must be purged. It was given at the catalog version
+    /// `answered`, for `map`; if the map is unknown, it may be any.
     pub fn covers(&self, map: Option<MapId>, answered: CatalogVersion) -> bool {
         if answered >= self.enforced {
             return false;
@@ -85,6 +86,7 @@ impl Catalog {
         }
 
         let purge = Arc::make_mut(&mut self.purge);
+        // The purge is named by the version that the catalog will have after this command.
         purge.begun = CatalogVersion(self.version.0 + 1);
         let schema = self.stored.maps.get(&map).and_then(|map| map.schema().cloned());
         purge.maps.insert(map, MapPurge { begun: purge.begun, schema });
@@ -120,7 +122,7 @@ impl Job {
         let names_values = match &self.task {
             JobTask::Update { .. } | JobTask::Backtest { .. } => true,
             JobTask::Rebuild { scope, .. } => scope.entities().is_some(),
-            // One that is under way may yet report a row that it has read.
+            // A verification that is under way may yet report a row that it has read.
             JobTask::Verify { .. } => !self.state.is_over() || self.findings.has_examples(),
             JobTask::Score { .. } | JobTask::Backfill { .. } | JobTask::Erase(_) => false,
         };

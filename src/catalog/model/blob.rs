@@ -1,4 +1,7 @@
-//! Blobs: the files that the catalog names by digest. They are too large for its log.
+//! Blobs: the files that the catalog names by digest, because they are too large for its log.
+//!
+//! Among them is *reference data*, with which live features and scores are compared to detect drift. A model
+//! version may bring its own, and a binding (which ties a model to a map) may override that.
 
 use embergrid_types::Digest;
 use serde::{Deserialize, Serialize};

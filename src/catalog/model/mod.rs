@@ -34,8 +34,8 @@ pub struct Model {
     pub(crate) aliases: BTreeMap<String, u32>,
     /// The removed versions, since a number is never reused.
     pub(crate) retired: BTreeSet<u32>,
-    /// By version and binding: reference data from the binding's stored rows, which replaces the version's
-    /// own for drift.
+    /// Reference data for drift detection that was taken from stored rows, by version and by the name of the
+    /// binding that applies the model to those rows. It replaces the version's own reference data.
     #[serde(default)]
     pub(crate) references: BTreeMap<u32, BTreeMap<String, Blob>>,
     /// The provenance of each version. Data directories and backups from before this field have none.
@@ -85,7 +85,7 @@ pub struct ModelVersion {
     pub backend: Option<BackendKind>,
     /// The number of bytes.
     pub bytes: u64,
-    /// The reference data that it was deployed with.
+    /// The reference data for drift detection that it was deployed with.
     pub reference: Option<Blob>,
     /// Whether TreeSHAP explains it, which needs no reference rows.
     pub has_tree_shap: bool,
@@ -96,7 +96,7 @@ pub struct ModelVersion {
     pub inputs: Vec<InputSignature>,
     /// Its outputs, in the model's order.
     pub outputs: Vec<OutputSignature>,
-    /// Its provenance.
+    /// The manifest's account of how it was trained.
     pub training: Training,
 }
 

@@ -1,8 +1,8 @@
 //! The outputs of a model, and their standard names.
 //!
 //! Each exporter names the outputs of its graphs differently. So an output also goes by the name of its
-//! [role](OutputRole), such as `probabilities`, and a binding that uses this *standard name* works with every
-//! model format.
+//! [role](OutputRole), such as `probabilities`, and a binding (which stores a model's outputs in a map) that
+//! uses this *standard name* works with every model format.
 
 use std::fmt;
 
@@ -39,7 +39,8 @@ pub enum OutputRole {
 }
 
 impl OutputSignature {
-    /// Whether its elements are amounts that contributions can add up to, unlike classes and texts.
+    /// Whether its elements are continuous amounts, which an explanation can split into the contributions of
+    /// features. Classes and texts are not.
     pub fn is_continuous(&self) -> bool {
         matches!(self.kind, ElementKind::F32 | ElementKind::F64) && self.role != OutputRole::Label
     }
@@ -62,8 +63,8 @@ impl OutputSignature {
         self.labels().map(str::to_owned).collect()
     }
 
-    /// Whether its negative class can have no score: only the standard name of probabilities offers the
-    /// complement.
+    /// Whether it has a negative class whose probability cannot be selected. That probability is the
+    /// complement of the only element, and is offered only under the standard name, which this output lacks.
     pub fn lacks_complement(&self, outputs: &[OutputSignature]) -> bool {
         self.negative_class.is_some() && self.standard_name(outputs).is_none()
     }

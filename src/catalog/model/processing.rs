@@ -1,5 +1,8 @@
-//! The parts of a manifest that a deploy adds to the graph: a tokenizer, an image decoder, pooling and
-//! activations.
+//! The pre- and postprocessing that a model's manifest (its TOML description) can ask for: a tokenizer, an
+//! image decoder, pooling and activations.
+//!
+//! A deploy adds these steps to the model's graph, so that it reads texts or images, and gives embeddings or
+//! probabilities. This module has only their settings.
 
 use std::fmt;
 

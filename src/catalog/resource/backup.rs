@@ -150,7 +150,8 @@ impl Kind for BackupSpec {
 /// Checks each schedule against its connection, and that nothing else uses its directory.
 ///
 /// Two schedules in one directory would delete each other's backups. And if a connection for sources and
-/// sinks reached the directory, a source could read the rows of all maps from it.
+/// sinks (the connectors that import and export rows) reached the directory, a source could read the rows of
+/// all maps from it.
 pub(super) fn check_all(catalog: &Catalog) -> Result<()> {
     let mut taken: Vec<(&str, PathBuf)> = Vec::new();
     for (name, schedule) in &catalog.stored.schedules {

@@ -137,6 +137,8 @@ impl Kind for BindingSpec {
         {
             changes.push(format!("it scores `{map}` with `{model}`, version {version}"));
         }
+        // A binding gets a new id when its scores change their meaning, so the stored ones no longer count as
+        // its own.
         if model.is_some() && before.is_none_or(|before| before.id != after.id) {
             changes.push(format!(
                 "to score rows that are already stored, run `embergrid job score {map} --binding {name}`"
@@ -241,8 +243,9 @@ fn differences(stable: &Binding, candidate: &Binding) -> Vec<String> {
     lines
 }
 
-/// Reports that a promotion or a rollback has pinned the model version, or that a file has replaced such a
-/// version. Otherwise, applying a file from before the pin would undo it unnoticed.
+/// Reports that a promotion or a rollback has pinned the model version, so that the binding no longer follows
+/// an alias, or that a file has replaced such a version. Otherwise, applying a file from before the pin would
+/// undo it unnoticed.
 fn pin_change(before: &Binding, after: &Binding) -> Option<String> {
     match &after.left_alias {
         Some(alias) => Some(format!(
@@ -257,8 +260,8 @@ fn pin_change(before: &Binding, after: &Binding) -> Option<String> {
     }
 }
 
-/// Lists the rules in their order, which a diff does not show, and the columns of decisions that the binding
-/// no longer writes.
+/// Lists the rules that decide the outcome of a write in their order, which a diff does not show. Also lists
+/// the columns of decisions that the binding no longer writes.
 fn decision_changes(before: Option<&Binding>, after: &Binding) -> Vec<String> {
     let mut changes = Vec::new();
     if let Some(decision) = &after.spec.decision {
@@ -279,7 +282,7 @@ fn decision_changes(before: Option<&Binding>, after: &Binding) -> Vec<String> {
     changes
 }
 
-/// Reports a column of reasons that the binding no longer writes.
+/// Reports a column of reasons (the features that explain a score) that the binding no longer writes.
 fn dropped_reasons(before: &Binding, after: &Binding) -> Option<String> {
     let column = &before.spec.reasons.as_ref()?.column;
     if after.spec.columns().any(|kept| kept == column) {

@@ -1,4 +1,4 @@
-//! A set of resources that is applied atomically, as one command.
+//! A set of resources, such as maps, models and users, that is applied atomically, as one command.
 //!
 //! This is the path of `embergrid apply`. The node that gets the request [parses](ChangeSet::parse) the
 //! user's documents, [checks the grants](ChangeSet::authorize), and previews the set on a copy of its
@@ -44,11 +44,12 @@ pub struct ChangeSet {
     pub definitions: Vec<Definition>,
     /// Whether a resource that exists is a conflict.
     pub create_only: bool,
-    /// Whether a binding may lose its rollback, and a new source may read records that could count twice in
-    /// rolling features.
+    /// Overrides two safety checks. A binding may then lose the earlier revision that a rollback needs, and a
+    /// new source may read records that could count twice in rolling features.
     pub force: bool,
-    /// The row count of each map in which added rolling features start a backfill. The job starts in the same
-    /// step, so that no failure can leave the features without one.
+    /// The row count of each map in which added rolling features start a backfill, the job that computes them
+    /// for the stored rows. The job starts in the same step, so that no failure can leave the features
+    /// without one.
     pub backfills: BTreeMap<String, u64>,
     /// The present time, for those jobs and the revision logs of bindings.
     pub at: Timestamp,
@@ -78,6 +79,7 @@ impl Definition {
         Definition { kind: K::KIND.to_owned(), name: name.to_owned(), checked, token: None }
     }
 
+    /// Parses the validated spec again, as that of the kind `K`.
     pub(super) fn checked<K: Kind>(&self) -> Result<K::Checked> {
         Json::parse_str(&self.checked)
     }
@@ -227,8 +229,8 @@ impl ChangeSet {
         Ok(outcomes)
     }
 
-    /// Describes the effect on each resource, given the catalog before and after the set. The tokens are left
-    /// to the caller.
+    /// Describes the effect on each resource, given the catalog before and after the set. The caller adds the
+    /// access tokens of new users.
     pub fn report(&self, before: &Catalog, after: &Catalog, now: Timestamp) -> Result<Vec<Applied>> {
         let mut report = Vec::new();
         for (kind, Definition { name, .. }) in self.entries()? {

@@ -144,6 +144,7 @@ pub(super) fn target_in(catalog: &Catalog, sink: &SinkSpec, connection: &str) ->
         {
             Some(unqualified(sink.location()).to_owned())
         }
+        // A sink numbers its files from 1.
         (S3(a), S3(b)) if (&a.endpoint, &a.bucket) == (&b.endpoint, &b.bucket) => Some(sink.file_path(1)),
         (Files(a), Files(b)) if a.shared || b.shared || a.node == b.node => {
             let file = Path::new(&a.directory).join(sink.file_path(1));

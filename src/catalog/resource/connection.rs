@@ -1,8 +1,8 @@
 //! The resource kind `connection`: an external system, such as a Kafka cluster or a directory, with its
 //! address and the names of its secrets.
 //!
-//! Sources, sinks and backup schedules refer to a connection by its name. A change of the connection restarts
-//! its sources and sinks, and checks all of these again.
+//! Sources and sinks (the connectors that import and export rows) and backup schedules refer to a connection
+//! by its name. A change of the connection restarts its sources and sinks, and checks all of these again.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! The behaviour that the resource kinds `source` and `sink`, together called connectors, share.
+//! The behaviour that the two kinds of connector share: a `source` reads external records into a map, and a
+//! `sink` writes a map's changes to an external system.
 //!
 //! A connector is created together with the map of its *dead letters*, the records that it has given up, and
 //! is deleted with it. It keeps its map, its connection and its topic, table or path for life, because its

@@ -1,4 +1,5 @@
-//! The map `NAME-dead` of a source or sink, which is created and deleted with its connector.
+//! The map `NAME-dead` of a connector (a source, which imports rows, or a sink, which exports them). It is
+//! created and deleted with its connector.
 //!
 //! Its rows are *dead letters*: the records that the connector has given up, each with its error. It is an
 //! ordinary map with a fixed schema, so users can query it like any other.
@@ -42,6 +43,7 @@ fn spec() -> MapSpec {
     MapSpec {
         key: Some(KeySpec { name: "id".to_owned(), kind: KeyKind::Str, affinity: None, index: false }),
         columns: vec![
+            // The record's place: its topic partition or file, and its offset there.
             column("split", row::Kind::Str, false),
             column("offset", row::Kind::Str, false),
             column("error", row::Kind::Str, false),

@@ -1,4 +1,5 @@
-//! Describes the differences between the resources of two catalogs, as lines for a node's log.
+//! Describes the differences between the resources (maps, models, connectors and so on) of two catalogs, as
+//! lines for a node's log. They tell an operator what each new version of the cluster's metadata has changed.
 
 use embergrid_api::resource::Outcome;
 

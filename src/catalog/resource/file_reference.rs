@@ -1,4 +1,5 @@
-//! Tests the reference of files: every example parses, and together they show every valid key.
+//! Tests the documentation page `reference/files.md`: every example parses, and together they show every
+//! valid key.
 
 use embergrid_api::resource::{binding::BindingFile, map::MapSpec};
 use embergrid_types::Result;
@@ -19,6 +20,8 @@ fn examples(of: &str) -> Vec<&'static str> {
 /// hint of the resulting error lists the valid ones.
 fn keys(text: &str, read: fn(&str) -> Result<()>) -> Vec<String> {
     const UNKNOWN: &str = "zzzz = 0";
+    // The places for the unknown key: the start of each inline table, the line after each header, and the top
+    // of the file.
     let tables = text.match_indices("{ ").map(|(at, _)| (at + 2, format!("{UNKNOWN}, ")));
     let headers = text
         .match_indices("\n[")
@@ -32,6 +35,7 @@ fn keys(text: &str, read: fn(&str) -> Result<()>) -> Vec<String> {
             continue;
         }
         let hint = error.hint.unwrap_or_default();
+        // The keys are the parts of the hint in backticks.
         keys.extend(hint.split('`').skip(1).step_by(2).map(str::to_owned));
     }
     keys

@@ -1,13 +1,13 @@
 //! The trait that a kind of resource (map, model, binding, user and so on) implements, and its object-safe
 //! form.
 //!
-//! [`Kind`] is implemented for the spec of each kind, and has associated types. The rest of the system
-//! handles all kinds alike, so it uses [`ResourceKind`], in which specs are JSON. [`erase`] turns the first
-//! into the second.
+//! [`Kind`] is implemented for the *spec* of each kind, which is what a user declares, and has associated
+//! types. The rest of the system handles all kinds alike, so it uses [`ResourceKind`], in which specs are
+//! JSON. [`erase`] turns the first into the second.
 //!
-//! A resource that a user applies passes these steps: `validate` checks the spec alone, the methods named
-//! `to_*` tell which grants the user needs, `apply` stores it, `finish` checks it against the other
-//! resources, and `changes` explains the result to the user.
+//! Users apply several resources at once, as a *set* ([`ChangeSet`]). Each passes these steps: `validate`
+//! checks the spec alone, the methods named `to_*` tell which grants (permissions) the user needs, `apply`
+//! stores it, `finish` checks it against the other resources, and `changes` explains the result to the user.
 
 use std::{marker::PhantomData, sync::Arc};
 
@@ -155,7 +155,7 @@ pub struct KindInfo {
     pub issues_token: bool,
     /// The grant to list the kind at all.
     pub to_list: Action<'static>,
-    /// The grants in words, for the reference.
+    /// The grants in words, for the generated reference documentation.
     pub grants: &'static str,
     /// The data that is deleted with a resource, such as `all its rows`.
     pub owns: Option<&'static str>,

@@ -1,11 +1,12 @@
 //! The resource kind `map`.
 //!
 //! [`maps`] makes the changes. This file converts a stored map into its spec and status, starts the backfill
-//! of added features, and states the grants that a definition needs.
+//! job that computes added features for the stored rows, and states the grants that a definition needs.
 //!
 //! A definition can move data between maps, so the grant on the map itself is not always enough. A *lookup*
 //! copies columns from another map's rows. `[rolling.latest]` creates a *latest map*, with the newest event
-//! of each entity. And a new column lets the map's connectors exchange another field with their `neighbours`.
+//! of each entity. And a new column lets the map's connectors exchange another field with their *neighbours*,
+//! the other connectors on the same topic, table or files.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -113,7 +114,8 @@ impl Kind for MapSpec {
     }
 
     fn to_refer<'a>(_: &Catalog, file: &'a MapFile, map: Option<&Map>) -> Vec<Action<'a>> {
-        // The grant `admin` comes first, or a refusal would reveal which lookups the map has.
+        // The grant `admin` (`Action::Define`) comes first, or a refusal would reveal which lookups the map
+        // has.
         let mut actions = vec![Action::Define(&file.map)];
 
         let has_expressions = MapSpec::of(file).withhold_expressions();

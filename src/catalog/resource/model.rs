@@ -71,9 +71,9 @@ impl Kind for ModelSpec {
         models::set_aliases(catalog, &definition.name, &spec.aliases)
     }
 
-    /// Bindings follow their aliases only after the whole set is applied. Otherwise a binding that changes in
-    /// the same set would count as having run the new version under its old spec. It would then lose its id,
-    /// and rows would lose their scores.
+    /// Bindings, which score a map's rows with a model, follow their aliases only after the whole set is
+    /// applied. Otherwise a binding that changes in the same set would count as having run the new version
+    /// under its old spec. It would then lose its id, and rows would lose their scores.
     fn finish(catalog: &mut Catalog, name: &str) -> Result<()> {
         models::follow_aliases(catalog, name)
     }

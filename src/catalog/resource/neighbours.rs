@@ -1,5 +1,6 @@
 //! The grants that a connector needs for the maps of its *neighbours*: the other connectors on its topic,
-//! table or files.
+//! table or files. A connector is a *source*, which reads records into a map, or a *sink*, which writes a
+//! map's changes to a *target*.
 //!
 //! Through a neighbour, a connector could change or read a map without a grant for it. For example, a source
 //! that reads the topic of a sink gets the rows of that sink's map. The user who defines the source must
@@ -29,8 +30,8 @@ use crate::{
 /// The name of a neighbour, and the action on its map.
 type Neighbour<'a> = (&'a str, Action<'a>);
 
-/// A sink needs `admin` on the map of each source that reads its target, and of each sink into whose target
-/// it writes.
+/// A sink needs `admin` (`Action::Define`) on the map of each source that reads its target, and of each sink
+/// into whose target it writes.
 pub(super) fn of_sink<'a>(catalog: &'a Catalog, sink: &SinkSpec) -> Vec<Neighbour<'a>> {
     let sources = catalog.sources().iter().filter(|(_, source)| may_read(catalog, &source.spec, sink));
     let sinks = catalog.sinks().iter().filter(|(_, other)| may_write_into(catalog, sink, &other.spec));

@@ -1,7 +1,7 @@
 //! The resource kind `processor`: a WebAssembly module that reads and changes one row on its primary.
 //!
-//! As with a model, the spec has only the aliases of versions. Versions are added by a deploy, which is a
-//! command of its own, and appear in the status. [`processors`] makes the changes.
+//! As with a model, the spec has only the *aliases*, the movable names for versions. Versions are added by a
+//! deploy, which is a command of its own, and appear in the status. [`processors`] makes the changes.
 
 use std::sync::Arc;
 

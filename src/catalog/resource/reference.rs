@@ -43,6 +43,7 @@ impl<'a> Page<'a> {
         }
     }
 
+    /// The type of a field as the page shows it, such as `list of string`.
     fn type_name(&self, schema: &'a Value) -> String {
         let name = |one: &'a Value| match one["type"].as_str().or(one["type"][0].as_str()).unwrap() {
             _ if one["const"].is_string() => format!("`{}`", one["const"]),
@@ -74,8 +75,8 @@ impl<'a> Page<'a> {
         }
     }
 
-    /// One row for each field of a struct, then for those of the structs within it. The tag of a variant has
-    /// none.
+    /// Writes one row for each field of a struct, then for those of the structs within it. The tag of a
+    /// variant gets no row.
     fn table(&mut self, title: &str, root: &'a Value) {
         write!(self.text, "\n| {title} | type | default | |\n|---|---|---|---|\n").unwrap();
         let mut structs = VecDeque::from([(String::new(), self.resolve(root))]);

@@ -1,7 +1,8 @@
 //! Resource versions, for optimistic concurrency control as in Kubernetes.
 //!
-//! A change set carries the versions of the resources that it was previewed against, and has no effect if one
-//! of them has changed since.
+//! A resource is an object that users define, such as a map. A *change set*, the resources of one
+//! `embergrid apply`, carries the versions of the resources that it was previewed against, and has no effect
+//! if one of them has changed since.
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -68,6 +68,7 @@ impl Kind for SinkSpec {
     }
 
     fn status(catalog: &Catalog, sink: &Sink, _: Timestamp) -> ConnectorStatus {
+        // A sink that begins with the latest change is starting until its task has reported that position.
         connector::status(catalog, &sink.connector, sink.start == SinkStart::Latest)
     }
 
@@ -212,6 +213,7 @@ fn check_key(spec: &SinkSpec, key: &[String], map: &Map) -> Result<()> {
             ))
             .hint(format!("list `{own}` or columns of the map")));
         };
+        // Besides the key, only the affinity, the column that decides a row's partition, never changes.
         if is_mirror && !column.is_affinity {
             return Err(Error::invalid(format!(
                 "with `removals = \"delete\"`, `key` cannot have `{name}`, which may change in a row"

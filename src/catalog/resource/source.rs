@@ -79,6 +79,7 @@ impl Kind for SourceSpec {
     }
 
     fn status(catalog: &Catalog, source: &Source, _: Timestamp) -> ConnectorStatus {
+        // A source is starting until its task has found the position that `seek` asks for.
         connector::status(catalog, &source.connector, source.seek.is_some())
     }
 
@@ -104,6 +105,8 @@ impl Kind for SourceSpec {
         [Action::Define(map), Action::UseConnection(connection)].into_iter().chain(adoption).collect()
     }
 
+    /// A source needs `read` on the maps of the sinks whose output it reads. An existing source needs that
+    /// again only if it may read further fields.
     fn to_affect<'a>(
         catalog: &'a Catalog,
         checked: &Self::Checked,
@@ -269,6 +272,8 @@ fn effects_of_change(name: &str, old: &SourceSpec, new: &SourceSpec) -> Vec<Stri
 
 /// Checks a source against its connection, its map and the sinks.
 pub(super) fn check(catalog: &Catalog, spec: &SourceSpec) -> Result<()> {
+    // The rules say whether records that are read twice could harm the map, and hold the map and the
+    // connection.
     let rules = catalog.reread_rules(spec)?;
     spec.check_against(rules.connection)?;
 

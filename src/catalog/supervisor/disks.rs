@@ -49,8 +49,8 @@ fn blocks_others(env: &LeaderEnv<'_>, node: NodeId) -> bool {
     env.placement.catalog().configurations().iter().any(is_blocked)
 }
 
-/// Whether enough other nodes can take replicas. Disks of one size fill up together, and must not all leave
-/// in turn.
+/// Whether enough other nodes can take replicas. Disks of equal size fill up together, and without this check
+/// their nodes would all leave, one after the other.
 fn others_have_capacity(env: &LeaderEnv<'_>, node: NodeId) -> bool {
     let catalog = env.placement.catalog();
     let others = env.present.iter().filter(|other| **other != node);

@@ -80,6 +80,8 @@ impl FailureDetector {
     /// Records that this node is running. After a pause of its own it must not take missing heartbeats for
     /// failures of others.
     pub(super) fn watch(&mut self, now_us: u64) {
+        // Ticks are regular inputs, so a gap of half the timeout between two inputs means that this node did
+        // not run.
         let has_paused = now_us.saturating_sub(self.last_input_us) > self.failure_timeout_us / 2;
         if has_paused && !Mutant::BlamesOthers.is_on() {
             self.awake_since_us = now_us;

@@ -1,8 +1,9 @@
-//! The part of the supervisor that runs only while its node leads the control group.
+//! The part of the supervisor that runs only while its node leads the control group, the Raft group that
+//! orders the changes of the catalog.
 //!
 //! After every input, [`Leadership::act`] compares the catalog with the heartbeats and proposes the commands
-//! that are due: to fail or restore a node, to fill or move replicas, and so on. At most one proposal of each
-//! [`Kind`] is in flight.
+//! that are due: to fail or restore a node, to *fill* a new replica with a copy of its partition, to move
+//! replicas, and so on. At most one proposal of each [`Kind`] is in flight.
 //!
 //! The leader also grants leases to *sole holders*, the primaries that have no backup to grant them one. A
 //! sole holder must never serve after another replica has been promoted in its place (protocol rule 14). So a
@@ -166,7 +167,8 @@ impl Leadership {
 
         self.begin_term(env, next, effects);
         self.fail_one(env, next, effects);
-        // A node that returns behind a bad link is drained first, so that it gets no replicas in between.
+        // A node that returns but cannot reach some live nodes is drained first, so that it gets no replicas
+        // in between.
         self.propose(Kind::Link, env, next, effects, |leadership| leadership.link_faults.due(env));
         self.restore_one(env, next, effects);
         self.end_restart(env, next, effects);
@@ -224,7 +226,8 @@ impl Leadership {
             _ => Vec::new(),
         };
 
-        // Returns and fills restore redundancy, so they draw on the budget before moves do.
+        // Bringing back old copies and filling new ones restores redundancy, so these draw on the budget of
+        // concurrent transfers before moves do.
         let mut budget = TransferBudget::of(env);
         changes.extend(returns::due(env, &mut budget));
         changes.extend(fills::due(env, &mut budget));

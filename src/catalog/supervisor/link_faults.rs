@@ -1,4 +1,5 @@
-//! Drains nodes so that the others are fully connected (protocol rule 106).
+//! Drains nodes (moves their partitions elsewhere) so that the others are fully connected (protocol rule
+//! 106).
 //!
 //! A *bad link* is the network between two live nodes that do not reach each other, so that no partition can
 //! replicate between them. One end of every bad link has to give up its partitions. In the graph of the bad
@@ -81,8 +82,8 @@ fn set_link_fault(member: &Member, cut_from: BTreeSet<NodeId>) -> Command {
     Command::SetLinkFault { node: member.node.id, incarnation: member.incarnation, cut_from }
 }
 
-/// Whether a drained node has shown that its links work. If it was down for a while, their history has
-/// expired, and a link that is still down is only suspect.
+/// Whether a drained node has shown that its links work. A *suspect* link is down, but not yet for long
+/// enough to be bad. It counts too, because the history of a node's links expires while the node is down.
 fn may_return(env: &LeaderEnv<'_>, member: &Member) -> bool {
     env.detector.is_steady(env.now_us, member) && !env.links.has_suspect_link(member.node.id)
 }

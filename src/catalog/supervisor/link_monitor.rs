@@ -22,7 +22,7 @@ use crate::state::Catalog;
 
 /// The recovery time of a link doubles at most so many times.
 const MAX_DOUBLINGS: u32 = 3;
-/// A link's faults are forgotten after so many plain recovery times without an outage: ten minutes by
+/// A link's faults are forgotten after `MEMORY_FACTOR * link_recovery_us` without an outage: ten minutes by
 /// default.
 const MEMORY_FACTOR: u64 = 60;
 
@@ -108,9 +108,9 @@ impl LinkMonitor {
             }
         }
 
-        // The others list a crashed node for one more failure timeout, but a node that starts meanwhile never
-        // does. That must not be long enough for a bad link, or the replacement of a node would take its
-        // predecessor for alive.
+        // After a crash, the other nodes still report that they reach the crashed node for one failure
+        // timeout. A node that starts meanwhile, such as its replacement, never reaches it, so their link
+        // seems down. The limit is a quarter above that timeout, so that this does not become a bad link.
         let limit_us = settings.link_fault_us.max(settings.failure_timeout_us.saturating_mul(5) / 4);
         for outages in self.outages.values_mut().filter(|outages| outages.last_down_us == now_us) {
             outages.total_us = outages.total_us.saturating_add(elapsed_us);
@@ -139,7 +139,7 @@ impl LinkMonitor {
         });
     }
 
-    /// Whether some node reaches this one.
+    /// Whether any node reaches `node`.
     pub(super) fn is_alive(&self, node: NodeId) -> bool {
         self.alive.contains(&node)
     }

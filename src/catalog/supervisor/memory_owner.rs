@@ -1,11 +1,13 @@
-//! The owners of a node's memory, as status, metrics and refusals name them.
+//! A breakdown of a node's memory by *owner*, the kind of data that takes it. Status and metrics show it, and
+//! so does the error that refuses a request for lack of memory.
 
 use serde::{Deserialize, Serialize};
 
 /// A kind of data that takes memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemoryOwner {
-    /// Rows, window states and undelivered events.
+    /// Rows, the window states from which their rolling features are read, and events not yet delivered to
+    /// other partitions.
     Rows,
     /// Idempotency keys, with the answers that they keep.
     IdempotencyKeys,

@@ -2,6 +2,10 @@
 //!
 //! The supervisor is a state machine without I/O. Its caller hands in each [`Input`] and carries out the
 //! resulting [`Effect`]s. The outcome of a proposal or a confirmation comes back as another input.
+//!
+//! It detects failed nodes from heartbeats. While its node is the *control leader*, the leader of the Raft
+//! group that replicates the catalog, it also proposes changes of placement, and grants leases to primaries
+//! that have no backup to grant them one.
 
 use std::{collections::BTreeSet, sync::Arc};
 

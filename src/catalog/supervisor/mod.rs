@@ -1,4 +1,5 @@
-//! PURE: failure detection and placement, as decided by the control leader.
+//! PURE (no I/O, no clock): failure detection and placement, as decided by the *control leader*, the leader
+//! of the Raft group that replicates the catalog.
 //!
 //! Every node runs a [`Supervisor`], which records the heartbeats of all nodes, so that a new control leader
 //! knows them at once. It acts only while its node is the control leader. It proposes to remove failed nodes
@@ -169,6 +170,8 @@ impl Supervisor {
     pub fn silent(&self, now: Now) -> BTreeSet<NodeId> {
         let mut silent = BTreeSet::new();
         for member in self.placement.catalog().members() {
+            // Every member gets the normal timeout, as if commits needed it, and no start of a leadership
+            // delays it.
             if member.node.id != self.me && self.detector.silent_at(member, true, 0) <= now.mono_us {
                 silent.insert(member.node.id);
             }

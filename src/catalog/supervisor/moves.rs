@@ -11,9 +11,10 @@ use super::{LeaderEnv, transfer_budget::TransferBudget};
 use crate::cluster::configuration::{Configuration, ConfigurationChange};
 
 /// The next steps of moves: to begin, continue or finish them within the limits for the cluster and for each
-/// node. Missing replicas are filled first, and no move copies anything meanwhile.
+/// node. Missing replicas are restored first, and no move copies anything meanwhile.
 pub(super) fn due(env: &LeaderEnv<'_>, budget: &mut TransferBudget) -> Vec<ConfigurationChange> {
-    // The balance depends on the nodes that former holders return to, so wait for them.
+    // Some nodes are about to return to partitions of which they have kept a copy. That changes the balance,
+    // so wait for them.
     if !env.placement.returning.is_empty() {
         return Vec::new();
     }
@@ -28,8 +29,8 @@ pub(super) fn due(env: &LeaderEnv<'_>, budget: &mut TransferBudget) -> Vec<Confi
     for (partition, planned) in env.placement.moves() {
         let Some(configuration) = catalog.configuration(*partition) else { continue };
 
-        // A new replica waits while any partition lacks one, and never overwrites a copy that may have
-        // diverged.
+        // A new replica waits while any partition lacks one. It also never overwrites an old copy that may
+        // have committed entries which the partition lacks.
         if let Move::Add(node) = planned
             && (!env.placement.lacking.is_empty() || configuration.protects_copy(*node))
         {

@@ -5,6 +5,7 @@
 //!
 //! The *in-sync* replicas of a partition are those that every commit waits for. An *eligible* replica has
 //! left that set but lacks nothing, and a *former holder* is a node that has left it and keeps an older copy.
+//! A new replica is *filled* with a copy of the primary's state.
 
 use std::{
     collections::BTreeSet,
@@ -121,7 +122,7 @@ impl PlacementIndex {
         catalog.placement > self.catalog.placement
     }
 
-    /// Whether commits need a node.
+    /// Whether the member holds an in-sync replica, so that commits wait for it.
     pub(super) fn is_needed(&self, member: &Member) -> bool {
         self.needed.contains(&member.node.id)
     }

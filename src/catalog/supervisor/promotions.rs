@@ -1,9 +1,9 @@
 //! Promotes eligible replicas of partitions whose in-sync replicas have all failed.
 //!
-//! An *eligible* replica was removed from the in-sync set, but lacks nothing, because nothing could commit
-//! since (protocol rule 4). It can therefore become the primary without a loss. The old primary may only be
-//! cut off from the control leader, and still serve under a lease from it. So the promotion waits until that
-//! lease has run out (rule 14).
+//! The *in-sync* replicas are those that every commit waits for. An *eligible* replica was removed from that
+//! set, but lacks nothing, because nothing could commit since (protocol rule 4). It can therefore become the
+//! primary without a loss. But the old primary may be alive and merely cut off from the control leader, and
+//! may still serve under a lease from it. So the promotion waits until that lease has run out (rule 14).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,8 @@ use embergrid_types::{NodeId, PartitionId, SupervisorTerm};
 use super::{LeaderEnv, lease_table::LeaseTable};
 use crate::cluster::configuration::{Configuration, ConfigurationChange, Step};
 
-/// The promotions that are safe now. Adds the nodes that lose a partition by them to `moving`.
+/// The promotions that are safe now. Adds the nodes that lose a partition by them to `moving`, so that they
+/// get no further lease.
 pub(super) fn due(
     env: &LeaderEnv<'_>,
     term: SupervisorTerm,

@@ -9,7 +9,9 @@ use std::collections::BTreeMap;
 use super::{Effect, LeaderEnv, ProposalId};
 use crate::command::Command;
 
-/// The kinds of proposals.
+/// The kinds of proposals: to begin a term, to mark a node as down or as up again, to end a planned restart,
+/// to handle a faulty disk or network link, to change the configurations of partitions, and to activate a new
+/// format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
     Lead,

@@ -11,7 +11,7 @@ use crate::{limits::MAX_NODES, state::Catalog};
 /// A set of members, as one bit for each member of a catalog in the order of their ids.
 ///
 /// Every node sends it to every other node twenty times a second, so a list of ids would be too long in a
-/// large cluster. The default is a report that no catalog can read.
+/// large cluster. The default value [fits](Self::fits) no catalog.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reach {
     /// A hash of the members' ids. With other members, the bits would name other nodes.

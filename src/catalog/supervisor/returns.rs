@@ -1,8 +1,9 @@
 //! Brings former holders back into their partitions (protocol rule 40).
 //!
-//! A *former holder* is a node that has left a partition's in-sync set, for example by a failure, and still
-//! has its copy on disk. When it is back, the control leader adds it as a learner, a replica that is catching
-//! up. It is sent only the entries that it has missed, so returns come before every full copy and every move.
+//! A *former holder* is a node that has left a partition's in-sync set (the replicas that every commit waits
+//! for), for example by a failure, and still has its copy on disk. When it is back, the control leader adds
+//! it as a learner, a replica that is catching up. It is sent only the entries that it has missed, so returns
+//! come before every full copy and every move.
 
 use embergrid_types::NodeId;
 

@@ -1,4 +1,7 @@
 //! The settings of the supervisor, which detects failures and places replicas on the control leader.
+//!
+//! A primary without backups may serve only under a *lease*, with which the leader answers its heartbeats.
+//! Before that, the leader has a quorum *confirm* that it still leads.
 
 /// Timeouts and limits of a supervisor. Times are in microseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,8 +23,8 @@ pub struct Settings {
     pub disk_fault_us: u64,
     /// Such a node returns when its disk has been healthy for so long.
     pub disk_recovery_us: u64,
-    /// A network link that has been down for so long in all is bad. It is also the least time between two
-    /// drains for bad links.
+    /// A network link that has been down for so long in all is bad, and one of its ends is drained: its
+    /// partitions move elsewhere. It is also the least time between two such drains.
     pub link_fault_us: u64,
     /// A bad link has recovered when it has been up for so long, or for longer if it has been bad before.
     pub link_recovery_us: u64,

@@ -1,7 +1,7 @@
 //! `embergrid backup`: copies a running cluster's data to a directory or to S3.
 //!
-//! The client library does the copying. This file adds the progress bar and the final report, which
-//! `backup verify` and `restore` share.
+//! The client library does the copying. This file adds the progress bar and the final report. `backup verify`
+//! and `restore` print their reports through [`answer`] too.
 
 mod location;
 mod verify;

@@ -1,7 +1,8 @@
 //! `embergrid bench score`: measures writes that a model scores before they are acknowledged.
 //!
 //! The rows of a file are encoded in advance, so that parsing is not measured, and are then written
-//! round-robin.
+//! round-robin. The map needs a binding, which ties a model to it. The writes use `rescore`, because a plain
+//! put of an unchanged row would keep its score and not run the model.
 
 use std::{ops::Range, path::PathBuf};
 

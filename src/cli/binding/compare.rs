@@ -1,8 +1,8 @@
 //! `embergrid binding compare`, `embergrid binding backtest` and `embergrid job report`.
 //!
-//! All three print a [`Comparison`] of a binding's candidate (a new model or new rules on trial) with a
-//! baseline. `compare` reports on live writes, `backtest` starts a job over stored rows, and `job report`
-//! fetches the result of such a job.
+//! A binding scores and decides the rows written to a map. All three commands print a [`Comparison`] of its
+//! candidate (a new model or new rules on trial) with a baseline. `compare` reports on live writes,
+//! `backtest` starts a job over stored rows, and `job report` fetches the result of such a job.
 
 use std::path::PathBuf;
 
@@ -105,6 +105,7 @@ impl Backtest {
         let client = env.connect().await?;
         let job = client.call(request).await?;
         if detach {
+            // Without an interrupt to listen for, `watch` only prints the job.
             return watch(env, client, job, None).await;
         }
 

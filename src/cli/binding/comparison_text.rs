@@ -3,6 +3,9 @@
 //! The report has two sides: the candidate, a new model or new rules on trial, and the baseline that it would
 //! replace. The text is a headline, tables that compare the sides, and their quality if the rows have labels.
 //! Empty tables are left out.
+//!
+//! On live writes, the candidate runs as a *shadow*, whose results are only compared, or as a *canary*, which
+//! serves some of the rows.
 
 use embergrid_api::report::comparison::{CanaryTraffic, Comparison, DecisionPair, Quality};
 

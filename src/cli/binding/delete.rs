@@ -1,4 +1,5 @@
-//! `embergrid binding delete`: removes a binding, so that writes to its map are no longer scored by it.
+//! `embergrid binding delete`: removes a binding, which ties a model to a map, so that writes are no longer
+//! scored by it.
 
 use clap::Args;
 use serde_json::json;

@@ -1,5 +1,5 @@
-//! `embergrid binding drift`: shows how far the data that a binding scores has moved from its reference data,
-//! or sets that reference.
+//! `embergrid binding drift`: shows how far the data that a binding (a model tied to a map) scores has moved
+//! from its reference data, or sets that reference.
 //!
 //! The cluster computes the statistics, and this file formats them. In the tables, PSI is the population
 //! stability index, KS the Kolmogorov-Smirnov statistic, and FOLD the fold change of a share.

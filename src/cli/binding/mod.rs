@@ -1,4 +1,5 @@
-//! `embergrid binding`: which model scores which map.
+//! `embergrid binding`: the commands for bindings. A binding ties a model or rules to a map, so that each
+//! written row is scored or decided.
 
 use clap::{Args, Subcommand};
 

@@ -1,5 +1,5 @@
-//! `embergrid binding revisions`: lists the numbered definitions that a binding has had, or prints one of
-//! them as a binding file.
+//! `embergrid binding revisions`: lists the numbered definitions that a binding (a model or rules tied to a
+//! map) has had, or prints one of them as a binding file.
 
 use clap::Args;
 use embergrid_api::{

@@ -1,8 +1,8 @@
 //! `embergrid binding shadow`, `canary`, `promote` and `rollback`: the steps of a rollout.
 //!
-//! A new revision of a binding, the candidate, is tried beside the stable one that serves the writes. As a
-//! shadow it serves no row, and as a canary it serves some entities. It is then promoted to be the stable
-//! revision, or rolled back. Each command is one admin call.
+//! A binding ties a model or rules to a map. A new revision of it, the candidate, is tried beside the stable
+//! one that serves the writes. As a shadow it serves no row, and as a canary it serves some entities. It is
+//! then promoted to be the stable revision, or rolled back. Each command is one admin call.
 
 use std::path::PathBuf;
 

@@ -52,6 +52,7 @@ impl Drain {
 
 /// Waits until the node is drained, with a progress bar.
 async fn wait(env: &CommandEnv, client: &Client, id: &str) -> Result<NodeStatus> {
+    // A primary counts twice, because both its role and its replica must move.
     let roles = |node: &NodeStatus| u64::from(node.primaries) * 2 + u64::from(node.backups);
     let first = node_status(client, id).await?;
     let progress = env.output.progress(Some(roles(&first)), "roles moved");
@@ -68,6 +69,7 @@ async fn wait(env: &CommandEnv, client: &Client, id: &str) -> Result<NodeStatus>
 }
 
 async fn node_status(client: &Client, id: &str) -> Result<NodeStatus> {
+    // `false` leaves out the status of each partition.
     let mut nodes = client.status(false).await?.nodes.into_iter();
     let node = nodes.find(|node| node.id == id);
     Ok(node.ok_or_else(|| Error::not_found(format!("the node {id} is no longer a member")))?)

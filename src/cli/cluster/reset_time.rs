@@ -1,4 +1,5 @@
 //! `embergrid cluster reset-time`: moves the partitions' time back to the present after clocks ran ahead.
+//! Each partition keeps the latest time that its writes have recorded, which never moves back by itself.
 
 use clap::Args;
 use embergrid_api::admin;

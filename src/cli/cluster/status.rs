@@ -5,8 +5,8 @@
 //! newline, so that notices can simply be concatenated.
 //!
 //! The control group is the Raft group that orders changes of the cluster's metadata; its members are the
-//! voters. Each partition has a primary, backups that are in sync with it, and learners that are still being
-//! filled.
+//! voters. Each partition has a primary, backups that are in sync with it, and learners, which are still
+//! receiving a copy of its rows.
 
 use std::{cmp::Ordering, collections::BTreeSet};
 
@@ -78,7 +78,8 @@ fn answering_node(status: &ClusterStatus) -> Option<&NodeStatus> {
     status.nodes.iter().find(|node| node.id == status.answered_by)
 }
 
-/// Whether the answering node may take its own network fault for a failure of the others.
+/// Whether the answering node seems to be cut off. It may then mistake its own network fault for a failure of
+/// the others.
 fn is_cut_off(status: &ClusterStatus) -> bool {
     status.leader.is_none() || answering_node(status).is_some_and(|node| node.state == "link_fault")
 }
@@ -214,6 +215,8 @@ fn zones_notice(status: &ClusterStatus) -> Option<String> {
     ))
 }
 
+/// A notice about writes that have not yet reached the aggregates of other entities, such as a payment's
+/// merchant.
 fn backlog_notice(backlog: &Backlog) -> String {
     format!(
         "\n{} events are not yet counted in the windows of other entities; the oldest has waited {}",

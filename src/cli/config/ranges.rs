@@ -60,7 +60,7 @@ pub(super) fn ranges(config: &Config) -> [Range; 37] {
         range("partition.operations", partition.operations, 1, UNLIMITED),
         range("partition.operation_bytes", partition.operation_bytes, 2 << 20, UNLIMITED),
         range("partition.sessions", partition.sessions, 1, UNLIMITED),
-        // Clients rely on the lower bound when they limit their retries.
+        // The lower bound is five minutes. Clients rely on it when they limit their retries.
         range(
             "partition.idempotency_window_ms",
             partition.idempotency_window_ms as usize,

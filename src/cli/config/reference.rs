@@ -27,7 +27,9 @@ access token from the file that `EMBERGRID_ADMIN_TOKEN_FILE` names.
 /// A field of a section, as the source declares it.
 struct Field {
     name: String,
+    /// Its Rust type.
     kind: String,
+    /// Its doc comment, on one line.
     says: String,
 }
 

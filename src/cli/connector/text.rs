@@ -1,6 +1,7 @@
 //! Formats the status of connectors (sources and sinks) for `embergrid connector`.
 //!
-//! A dead letter is a record that a connector has given up. It is kept as a row of the map `NAME-dead`.
+//! A dead letter is a record that a connector has given up. It is kept as a row of the map `NAME-dead`. A
+//! split is one ordered sequence of a source's records, such as a topic partition or a file.
 
 use embergrid_api::{
     admin::Retried,

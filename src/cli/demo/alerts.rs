@@ -1,8 +1,8 @@
 //! The demo's subscriber, which receives fraud alerts.
 //!
-//! It subscribes to the payments that have stored reasons, which are those that were not approved. It prints
-//! a few of them, and records the ids of all, so that the final check can tell whether any alert was lost or
-//! duplicated.
+//! It subscribes to the payments that have stored *reasons*, the features that raised their fraud score most.
+//! Only payments that were not approved get them. It prints a few of them, and records the ids of all, so
+//! that the final check can tell whether any alert was lost or duplicated.
 
 use std::{
     sync::{

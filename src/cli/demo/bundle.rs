@@ -24,9 +24,12 @@ const MANIFEST: &str =
 const SCHEMA: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../cluster/payments.schema.toml"));
 const BINDING: &str =
     include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../cluster/payments.binding.toml"));
+/// Rollout settings that are appended to the binding, so that a guarded rollout is short enough to be
+/// watched.
 const SHORT_ROLLOUT: &str =
     "[binding.fraud.rollout]\nhold = '10s'\nmin_rows = 500\nexempt = ['decline', 'review']\n";
 const MODEL: (&str, &[u8]) = version_file!("model.ubj");
+/// A golden sample: an input with its expected output, which every node must reproduce before the deployment.
 const SAMPLES: [(&str, &[u8]); 2] =
     [version_file!("test_data_set_0/input_0.pb"), version_file!("test_data_set_0/output_0.pb")];
 
@@ -40,7 +43,8 @@ pub(super) const SCORE: &str = "fraud";
 pub(super) const DECISION: &str = "decision";
 /// The column of the rule that has decided.
 pub(super) const RULE: &str = "rule";
-/// The column of the reasons, which every payment gets that is not approved.
+/// The column of the reasons: the features that raised the score most. Only payments that are not approved
+/// get them.
 pub(super) const WHY: &str = "why";
 /// The outcome that lets a payment pass.
 pub(super) const APPROVE: &str = "approve";
@@ -92,7 +96,8 @@ async fn deploy_with(client: &Client, schema: &str, binding: &str) -> Result<Map
     client.map(MAP).await
 }
 
-/// Adds a candidate to the binding of [`deploy_for_analysts`] that declines at a lower score.
+/// Adds a candidate that declines at a lower score to the binding of [`deploy_for_analysts`]. It runs as a
+/// shadow: its decisions are compared, but not served.
 pub(super) async fn shadow_stricter_rules(client: &Client) -> Result<()> {
     let file = BINDING.replace("fraud > 0.9", "fraud > 0.7") + SHORT_ROLLOUT;
     client

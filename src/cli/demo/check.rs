@@ -29,7 +29,8 @@ use crate::{
 const BATCH: usize = 1024;
 /// A recomputed score may differ in the last digits, because sums are evaluated in a different order.
 const TOLERANCE: f32 = 1e-6;
-/// The time limit for stored rows to get their late scores and their reasons.
+/// The time limit for stored rows to get their late scores, and the reasons that explain an alert. Both are
+/// added after the write.
 const SCORE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The result of the check.
@@ -234,12 +235,13 @@ impl Stored<'_> {
 }
 
 /// Counts one card's rows that have a wrong feature. Retries reorder payments, so the rows are first sorted
-/// by `__created`, their order of admission.
+/// by `__created`, the order in which the grid stored them.
 fn wrong_features(card: &mut [Stored<'_>]) -> u64 {
     card.sort_by_cached_key(|one| {
         one.row.schema().column("__created").and_then(|column| one.row.i64(column))
     });
 
+    // The ledger keeps the card's earlier payments, and checks a row's features against them.
     let mut ledger = Ledger::default();
     let mut wrong = 0;
     for &mut Stored { payment, row } in card {

@@ -21,7 +21,8 @@ impl CpuTimes {
         let machine = machine.strip_prefix("cpu ")?;
         // Interrupts do not count as the time of others, because the demo's own traffic causes them.
         let [user, nice, system, idle, iowait, irq, softirq, steal] = fields(machine, 0)?;
-        // The program's name, in parentheses, may contain spaces, so fields are counted from its end.
+        // The program's name, in parentheses, may contain spaces, so fields are counted from its end. The
+        // eleven skipped fields precede `utime` and `stime`.
         let [own_user, own_system] = fields(process.rsplit_once(')')?.1, 11)?;
 
         let busy = user + nice + system + steal;

@@ -52,6 +52,7 @@ impl Report {
             lost: proof.lost,
             wrong_scores: proof.wrong_scores,
             wrong_features: proof.wrong_features,
+            // In milliseconds, rounded to one decimal.
             failover_ms: failover.map(|took| (took.as_secs_f64() * 1e4).round() / 10.0),
             speed: measured.speed.clone(),
         }

@@ -14,7 +14,8 @@ pub(super) struct Scale {
     pub(super) serve_rate: u32,
     /// The number of payments that `--serve` keeps in memory. Older ones expire.
     pub(super) kept_payments: u64,
-    /// Whether `--serve` begins by filling the windows of the cards, and sets a reference for drift.
+    /// Whether `--serve` begins by writing weeks of payments quickly. That fills the cards' rolling windows,
+    /// and gives the reference data against which drift is measured.
     pub(super) warms_up: bool,
 }
 
@@ -38,8 +39,8 @@ impl Scale {
                 pace: Pace::Fixed { per_second: 120 },
                 serve_rate: 30,
                 kept_payments: 18_000,
-                // So few cards differ so much from week to week that a reference would raise false alerts,
-                // and warming up 4,000 cards would take half an hour.
+                // With so few cards, the weeks differ so much that a reference would raise false drift
+                // alerts. Warming up 4,000 cards instead would take half an hour.
                 warms_up: false,
             },
             BuildKind::Release => Scale {

@@ -30,8 +30,9 @@ use crate::{
     },
 };
 
-/// The simulation starts again after this many times the payments that are kept: simulated time runs faster
-/// than real time, and the grid refuses payments from the future. By then the first rows have expired.
+/// The length of an episode, as a multiple of the number of payments that are kept. An episode must end,
+/// because simulated time runs faster than real time and the grid refuses payments from the future. By its
+/// end, its first rows have expired.
 const EPISODE_FACTOR: u64 = 5;
 /// The factor by which payments come faster during the warm-up.
 const WARM_UP_SPEED: f64 = 100.0;
@@ -132,7 +133,7 @@ impl Serve {
             }
 
             // Nothing was sent, so the episode is over. The next one repeats the same payments, so the cards'
-            // window states are dropped first.
+            // window states (the summaries of their earlier payments) are dropped first.
             if episode.sent == before {
                 episode.map.forget_idle(Duration::ZERO).await?;
                 episode = Episode::new(&episode.map, self);

@@ -47,7 +47,7 @@ pub(super) struct Existing {
     pub(super) map: Option<MapFile>,
     /// The spec of that map, from which a wider schema file is written.
     pub(super) spec: Option<MapSpec>,
-    /// Stand-ins for the maps that its context looks up.
+    /// Stand-ins for the other maps from which this one copies columns; see [`stand_in`].
     pub(super) looked_up: Vec<MapFile>,
     /// The latest schema file, if it has all columns of the map.
     pub(super) schema: Option<Document>,
@@ -202,7 +202,8 @@ impl Existing {
         self.outputs.iter().all(|old| is_optional(old) || outputs.iter().any(|new| matches(old, new)))
     }
 
-    /// Whether the map has a context, so that a load of old rows must say that they are history.
+    /// Whether the map has a *context*: values that a write reads from other rows. Old rows must then be
+    /// loaded with `--history`, or they would get today's values.
     pub(super) fn has_context(&self) -> bool {
         self.map.as_ref().is_some_and(|map| map.enrichment.active().next().is_some())
     }
@@ -221,7 +222,7 @@ impl Existing {
     }
 }
 
-/// Whether a section of a context adds this column to its map.
+/// Whether a section, which is one read of a map's context, adds this column to the map.
 fn adds_column(section: &Section, name: &str) -> bool {
     [CONTEXT, BACKFILL].contains(&name)
         || match section {

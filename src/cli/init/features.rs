@@ -2,7 +2,7 @@
 //!
 //! A *feature* is a column that the model reads. The `matching` module finds the columns. This one keeps the
 //! result, with how certain it is and how each input treats a missing value, and derives from it the column
-//! types of the schema and the inputs of the manifest.
+//! types of the schema and the inputs of the *manifest*, the file that describes a model for a deploy.
 
 use embergrid_base::row::{Kind, Schema};
 use embergrid_catalog::{ElementKind, InputFile, Manifest, NullPolicy};
@@ -172,7 +172,7 @@ impl Features {
         self
     }
 
-    /// Whether columns were matched by order alone.
+    /// Whether the columns of any input were found other than by name.
     pub(super) fn are_guessed(&self) -> bool {
         self.inputs.iter().any(|input| input.found != Found::ByName)
     }

@@ -28,7 +28,7 @@ use super::{
     table::Table,
 };
 
-/// The inputs from which the files are rendered.
+/// Everything that `init` has found out about the model and the sample, from which the files are rendered.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sketch<'a> {
     /// The map's name. It has been checked, so a TOML header can have it without quotes.
@@ -52,6 +52,7 @@ pub(super) struct Sketch<'a> {
 }
 
 impl Sketch<'_> {
+    /// The number of the new version.
     pub(super) fn version(&self) -> u32 {
         self.existing.version.saturating_add(1)
     }
@@ -75,6 +76,8 @@ impl Sketch<'_> {
         Document { path: self.path(self.map, "schema.toml"), text: self.schema_text(scores), is_new: true }
     }
 
+    /// The schema's `key` line. It keeps the key of an existing map, with its affinity: the column whose
+    /// value decides a row's partition.
     fn key_line(&self) -> String {
         let map = self.existing.map.as_ref();
         let table = self.table;
@@ -180,6 +183,7 @@ impl Sketch<'_> {
         text
     }
 
+    /// Appends the manifest's `[[inputs]]` and `[[outputs]]` tables, for a model of tables.
     fn write_ports(&self, text: &mut String) {
         for input in &self.features.inputs {
             manifest_input(text, input);

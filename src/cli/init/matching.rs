@@ -80,7 +80,7 @@ pub(super) fn by_port(
         return Err(no_column(&format!("the model takes `{}`, which is", port.name), &port.name, table));
     }
 
-    // The total width of the inputs that did not match by name.
+    // The total width of the text inputs, or of the numeric inputs, that did not match by name.
     let open = |texts: bool| -> Option<usize> {
         let all = ports.iter().zip(&kinds).zip(&named);
         let open = all.filter(|((_, kind), named)| named.is_none() && (**kind == ElementKind::Str) == texts);

@@ -147,6 +147,7 @@ impl Init {
         let signature = Signature::of(&model, Some(&manifest))?;
         isolate_rows(&mut model, &signature.inputs);
         let loaded = Loaded::new(model);
+        // The model's latency determines the deadline that the binding suggests.
         let start = now();
         loaded.measure(&signature.inputs, || start.elapsed().as_micros() as u64)?;
 

@@ -14,7 +14,7 @@ use super::{
     table::{ColumnStats, Table},
 };
 
-/// Common names of a label, and the name of pandas' index.
+/// Names of columns that are never taken as features: common names of a label, and that of pandas' index.
 const NEVER: [&str; 13] = [
     "target",
     "label",

@@ -3,6 +3,9 @@
 //! The files are the map's schema, a directory with the model version and its manifest, the binding that
 //! scores the map with the model and, if the sample has no key column, a copy of it with row numbers.
 //! Existing files are never overwritten.
+//!
+//! The binding normally follows an *alias*, a movable name for a version. If it is *pinned*, it names the
+//! version by its number instead.
 
 use std::{
     fs::{self, File},
@@ -157,7 +160,8 @@ impl<'a> OutputDir<'a> {
         has_vectors && existing.version > 0 && !self.is_pinned
     }
 
-    /// Whether the binding stores reasons that this model can only give with reference rows.
+    /// Whether the binding stores *reasons*, the features behind each score, and this model needs reference
+    /// rows to compute them.
     pub(super) fn needs_reference(&self) -> bool {
         let binding = BindingFile::parse("the binding", &self.binding.text);
         !self.sketch.has_tree_shap && binding.is_ok_and(|file| file.spec.reasons.is_some())

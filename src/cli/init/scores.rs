@@ -42,9 +42,12 @@ enum Stored {
 }
 
 impl Scores {
-    /// Stores the float outputs (only the positive one of two classes, if their labels tell it), or the
-    /// labels if there are no floats. An embedding is one vector. Of a softmax head, the label and its
-    /// confidence are stored.
+    /// Chooses the outputs to store:
+    ///
+    /// - An embedding becomes one vector column.
+    /// - Of a softmax head, the label and its confidence are stored.
+    /// - Otherwise the float outputs are stored, or the labels if there are no floats. Of two classes, only
+    ///   the positive one is stored if their labels tell which that is.
     pub(super) fn choose(table: &Table, outputs: &[OutputSignature]) -> Result<Scores> {
         let mut scores = Scores { columns: Vec::new(), labelled: Vec::new() };
         let is_number = |output: &OutputSignature| matches!(output.kind, ElementKind::F32 | ElementKind::F64);
@@ -88,7 +91,8 @@ impl Scores {
         )))
     }
 
-    /// The score columns of the cluster's binding; `None` if there is no such binding.
+    /// The score columns that the map's binding in the cluster fills now; `None` if there is no such binding.
+    /// A binding ties a model's outputs to the columns of a map.
     pub(super) fn held(&self, existing: &Existing) -> Option<Scores> {
         let schema = existing.map.as_ref()?.schema.as_ref()?;
         let score = |(name, element): (&String, &String)| {
@@ -127,7 +131,7 @@ impl Scores {
         }
     }
 
-    /// Prefixes `name` with `score_` until it is unique.
+    /// Prefixes `name` with `score_` until it is unique, and is not the reserved name `this`.
     fn free_name(&self, table: &Table, mut name: String) -> String {
         let taken = |name: &str| {
             table.key.name() == name

@@ -56,14 +56,15 @@ pub(super) struct ColumnStats {
     pub(super) bytes: u64,
     min: f64,
     max: f64,
-    /// Cells with a null marker such as `NA`. They also count as empty.
+    /// The number of cells with a null marker such as `NA`. They also count as empty.
     pub(super) words: u64,
     numbers: u64,
     /// Numbers that are not integers.
     pub(super) fractions: u64,
     /// The first value that is not a number.
     pub(super) first_text: Option<String>,
-    /// The length of every cell, if all are vectors of one length, as an export writes a sequence.
+    /// The number of elements in each cell, if all cells are JSON arrays of the same length. `map export`
+    /// writes vectors in that form.
     pub(super) vector_len: Option<u32>,
     /// The hashes of a key candidate's values; `None` after the first duplicate.
     distinct: Option<HashSet<u64>>,
@@ -369,7 +370,7 @@ impl ColumnStats {
         self.empty - self.words
     }
 
-    /// The type of the column, unless a model reads it.
+    /// The type that the cells suggest. A model that reads the column may override it.
     pub(super) fn kind(&self) -> Kind {
         if self.is_identifier { Kind::Str } else { self.values.text_kind() }
     }

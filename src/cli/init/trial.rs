@@ -1,9 +1,9 @@
 //! The trial run of `embergrid init`: scores the sample rows in this process with the generated files.
 //!
-//! The schema, the model's manifest and the binding are parsed from their texts and applied to a private
-//! catalog (the metadata of a cluster), with the code that a node uses. So the user learns of invalid
-//! definitions and refused rows before anything is deployed. With `--expect`, the scores are also compared
-//! with predictions in the file.
+//! The schema, the model's manifest (its inputs and outputs) and the binding (which ties the model to the
+//! map) are parsed from their texts and applied to a private catalog, the metadata of a cluster, with the
+//! code that a node uses. So the user learns of invalid definitions and refused rows before anything is
+//! deployed. With `--expect`, the scores are also compared with predictions in the file.
 
 use std::{fs::File, sync::Arc};
 
@@ -89,7 +89,8 @@ impl Trial {
     pub(super) fn new(dir: &OutputDir<'_>, model: &Model) -> Result<Self> {
         let sketch = &dir.sketch;
         let mut file = BindingFile::parse("the binding", &dir.binding.text)?;
-        // Reasons change no score, and may need reference rows, which only a deploy has.
+        // Reasons (stored explanations) change no score, and may need reference rows, which only a deploy
+        // has.
         file.spec.reasons = None;
 
         let manifest = Manifest::parse("the manifest", &sketch.manifest())?;
@@ -109,6 +110,8 @@ impl Trial {
             training: manifest.training,
         };
 
+        // The private catalog describes a cluster of one node with one partition. Nothing connects to its
+        // addresses.
         let node = Node {
             id: NodeId(1),
             name: "trial".into(),
@@ -186,6 +189,7 @@ impl Trial {
                 }
 
                 let row = RowRef::trusted(schema, &line.row)?;
+                // An export may have rows without a score, which leave nothing to compare with.
                 let is_unscored = columns.iter().any(|at| schema.columns()[*at].is_score && row.is_null(*at));
                 if is_unscored {
                     continue;

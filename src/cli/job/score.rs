@@ -1,5 +1,6 @@
-//! `embergrid job score`: starts and follows the job that scores the stored rows of a map with the model of
-//! one of its bindings, for example after a new model version was deployed.
+//! `embergrid job score`: starts and follows the job that scores the stored rows of a map again, for example
+//! after a new model version was deployed. The user names the *binding*, which says which model fills which
+//! columns.
 
 use clap::Args;
 use embergrid_api::admin::StartScoring;

@@ -72,6 +72,8 @@ impl Correct {
         let started = map.execute_where_with(condition, update, options).await?;
         let updated = job::follow(env, env.connect().await?, started, interrupt).await?;
 
+        // A rebuild is needed only if the update has changed values that windows have counted, which
+        // `uncounted_rows` reports.
         let has_ended = !matches!(updated.state, JobState::Running | JobState::Paused);
         let rebuilt = if !has_ended {
             env.output.note(format_args!("when the job is done, run `embergrid job rebuild {}`", self.map));

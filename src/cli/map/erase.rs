@@ -80,6 +80,7 @@ impl Erase {
             also.entry(entity).or_default().push(value);
         }
         let interrupt = Interrupt::listen()?;
+        // These ids identify the map that the user has confirmed, in case its name means another one by now.
         let expected = Some((map.cluster, map.id.0));
         let started = client
             .call(StartErasure { map: self.map, values: self.values, entity: self.entity, also, expected })

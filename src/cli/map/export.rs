@@ -114,7 +114,7 @@ struct Summary {
     unscored: Vec<NullScores>,
 }
 
-/// The rows that lack the scores of one binding for one cause.
+/// The rows that lack the scores of one binding (a model that is tied to the map) for one cause.
 #[derive(Serialize)]
 struct NullScores {
     rows: u64,

@@ -30,8 +30,9 @@ impl Features {
         let map = env.map(&self.map).await?;
         let description = map.description();
 
-        // The map's own entity is its affinity column. The features of any other, such as a merchant, belong
-        // to the map's context and are read by another call.
+        // The map's own entity is its affinity column, by which rows are partitioned. The features of any
+        // other, such as a merchant, live in other partitions (they are the map's *context*), and are read by
+        // another call.
         let own =
             description.schema.as_ref().and_then(|schema| Some(&schema.columns()[schema.affinity()?].name));
         let is_context = |name: &&String| {

@@ -12,7 +12,7 @@ use crate::{command_env::CommandEnv, failure::Result, figures::count, table::Tab
 
 /// The number of maps that are counted at once.
 const CONCURRENT_COUNTS: usize = 16;
-/// How long a refused count is retried: through a failover, but not through a restore.
+/// The time for which a refused count is retried: long enough for a failover, but not for a restore.
 const RETRY_FOR: Duration = Duration::from_secs(3);
 
 /// List the maps with their kind and size.
@@ -26,7 +26,7 @@ impl List {
         let mut table = Table::new(["MAP", "KIND", "KEY", "COLUMNS", "BINDINGS", "EXPIRY", "ROWS"]);
         let maps = client.maps().await?;
 
-        // The JSON has no sizes: counting takes the grant `read`, and every partition.
+        // The JSON has no sizes, because counting needs the grant `read` and an answer from every partition.
         let listed: Vec<_> = if env.output.json() { Vec::new() } else { maps.iter().collect() };
         let sizes = stream::iter(&listed).map(async |map| client.map(&map.name).await?.size().await);
         let sizes: Vec<_> = sizes.buffered(CONCURRENT_COUNTS).collect().await;

@@ -82,6 +82,7 @@ impl Map {
 
 /// The number of columns of a map, with its scores, the times of its labels, and all that the grid derives.
 fn column_count(map: &Typed<MapSpec>) -> usize {
+    // Each label of the type `bool` adds two columns: `NAME_at` and `NAME_changes`.
     let bool_labels =
         map.spec.columns.iter().filter(|column| column.label && column.kind == Kind::Bool).count();
     map.spec.columns.len() + 2 * bool_labels + map.spec.scores.len() + map.status.rolling_columns.len()

@@ -78,6 +78,7 @@ impl Put {
             let hint = "a plain map's value is a JSON string of base64: \"'\"'$(base64 < file)'\"'\"";
             return Ok(plain_value(value).map_err(|error| error.hint(hint))?);
         };
+        // The closure accepts no member that is not a column.
         Ok(read_json(schema, self.time_unit, json, |_, _| false)?)
     }
 }

@@ -51,7 +51,7 @@ pub(super) struct Query {
 #[derive(Debug, PartialEq)]
 enum Field {
     Key,
-    /// The key's affinity, under the name of its column.
+    /// The key's affinity, the part of it that decides the partition, under the name of its column.
     Affinity(String),
     /// Looked up by name in each row: the schema may gain columns during the query.
     Column(String),
@@ -136,6 +136,7 @@ fn column<'a>(row: RowRef<'a>, name: &str) -> Scalar<'a> {
     row.schema().column(name).map_or(Scalar::Null, |at| row.value(at))
 }
 
+/// Prints one JSON object per row, even without `--json`.
 async fn print_json(mut rows: Rows, selected: Option<&[Field]>) -> Result {
     while let Some((key, row)) = rows.next().await? {
         let mut stored = Stored::of_row(&row)?;

@@ -134,7 +134,8 @@ impl Sending {
         Ok(())
     }
 
-    /// Notes a line that has changed no row. Returns its error if that stops the load.
+    /// Handles the answer for one line: remembers the first late row, and reports a line that has changed no
+    /// row. Returns the line's error if that stops the load.
     fn show(&mut self, LoadAnswer { position: line, key, result }: LoadAnswer) -> Result<()> {
         let (keys, what) = match result.map_err(|error| error.within(format_args!("line {line}"))) {
             Ok(RowOutcome::Applied(put)) => {
@@ -188,6 +189,7 @@ async fn validate(
     interrupt: &Interrupt,
 ) -> Result<(Lines, Option<u64>)> {
     let mut lines = ReadAhead::start(input.open(map, plan)?, interrupt);
+    // This load only checks the lines, and sends none.
     let mut load = Load::<()>::new(plan.clone(), LoadInput::File, 0);
     let check = |order| OrderCheck::new(order, map.has_context && plan.has_live_events());
     let mut order = plan.order().cloned().map(check);

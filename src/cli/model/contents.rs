@@ -81,6 +81,7 @@ fn port(port: &Port) -> String {
     format!("{} {}{}", port.name, port.text(), labels.unwrap_or_default())
 }
 
+/// Describes as JSON what executes the model. `obstacle` is what keeps it from running as a columnar program.
 fn executor(execution: &Execution) -> Value {
     let (kind, obstacle) = match &execution.executor {
         Executor::Columnar => ("columnar", None),

@@ -11,6 +11,7 @@ use crate::clock::now;
 const WARM_UP: Duration = Duration::from_millis(100);
 /// The length of one measurement interval. The result for a batch size is the median over the intervals.
 const PART: Duration = Duration::from_millis(50);
+/// The number of intervals.
 const PARTS: usize = 11;
 
 /// Microseconds per call: the median over several intervals.

@@ -21,7 +21,8 @@ pub(super) struct Attack {
     /// The location of the thief, or of the thief's device.
     place: Place,
     country: usize,
-    /// `None` if the thief uses the owner's device.
+    /// The id of the thief's device, which is the time of its first use; `None` if the thief uses the
+    /// owner's.
     device: Option<i64>,
 }
 
@@ -85,6 +86,7 @@ impl Attack {
         const ONLINE: [usize; 5] = [kind(4829), kind(5732), kind(5816), kind(6051), kind(4511)];
         const TRIFLES: [usize; 3] = [kind(5816), kind(5968), kind(5942)];
 
+        // All but the last two payments of this scheme are tiny tests.
         let testing = self.scheme == Scheme::Testing && self.left > 2;
         self.left -= 1;
         // `factor` scales the owner's usual amount, and `present` is false for an online payment.

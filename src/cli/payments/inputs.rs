@@ -10,7 +10,7 @@ use embergrid_base::row::Scalar::{self, Bool, F32, F64, I32, Null, Str};
 
 use super::{DAY_MS, HOUR_MS, Ledger, Payment, Simulator};
 
-/// The value of `seconds_since_last` for a card without a payment in 30 days.
+/// The value of `seconds_since_last` for a card without a payment in 30 days: 30 days in seconds.
 const LONG_AGO: f64 = 2_592_000.0;
 /// The categories of merchants whose goods turn into cash easily.
 const RESALABLE: [i32; 8] = [4511, 4829, 5311, 5651, 5732, 5816, 5944, 6051];

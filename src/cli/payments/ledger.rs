@@ -1,8 +1,9 @@
 //! A reference implementation of the rolling features in `cluster/payments.schema.toml`, computed from a list
 //! of all of a card's payments.
 //!
-//! It follows `src/docs/reference/rolling.md` and shares no code with the grid, so the demo can check the
-//! grid's values against it.
+//! A rolling feature is an aggregate over the card's earlier payments within a time window. This file follows
+//! `src/docs/reference/rolling.md` and shares no code with the grid, so the demo can check the grid's values
+//! against it.
 
 use embergrid_base::row::Scalar;
 use embergrid_types::Timestamp;
@@ -97,7 +98,8 @@ impl Ledger {
         })
     }
 
-    /// Aggregates the payments from index `start` up to the time of `payment`.
+    /// Aggregates the payments from index `start` up to the time of `payment`. The result is null if the
+    /// payment comes too late to get features.
     fn aggregate(&self, aggregate: Aggregate, start: usize, payment: &Payment) -> Scalar<'static> {
         match self.0.last().map(|newest| newest.time - payment.time) {
             Some(late_ms) if late_ms > LATENESS_MS => Scalar::Null,

@@ -245,6 +245,7 @@ impl Simulator {
             merchant: purchase.merchant.number(),
             merchant_category: CATEGORIES[purchase.merchant.category()].code,
             merchant_country: COUNTRIES[purchase.merchant.country()].code,
+            // The owner's usual device has the number of the card as its id.
             device: (!purchase.present).then(|| purchase.other_device.unwrap_or(number as i64 + 1)),
             country: COUNTRIES[purchase.country].code,
             place: purchase.place.rounded(),

@@ -120,7 +120,8 @@ impl BackupStore for BackupDirectory {
     }
 }
 
-/// Whether a backup that fails can leave a file of this name.
+/// Whether a backup that fails can leave a file of this name. Rows are in files like `0012-000003.rows`, by
+/// partition and part, and a model's file is named by its digest.
 fn is_leftover(name: &str) -> bool {
     let is_number = |text: &str| text.len() >= 4 && text.bytes().all(|byte| byte.is_ascii_digit());
     match name.split_once('.') {

@@ -17,7 +17,7 @@ pub trait BackupStore: Sync {
     /// The file that lists the others with their XXH3 checksums. It is written last: without it, a backup is
     /// incomplete.
     const CHECKSUMS: &str = "checksums";
-    /// The file that has the definitions.
+    /// The file with the definitions of the cluster's resources, such as maps and models.
     const METADATA: &str = "metadata.json";
     /// The size of the largest file that is read.
     const MAX_FILE_BYTES: u64 = 4 << 30;
@@ -42,9 +42,10 @@ pub struct BackupSummary {
     pub skipped_partitions: Vec<u16>,
     /// The model versions whose files were left out, as `name@1`.
     pub skipped_models: Vec<String>,
-    /// The maps with features that stay null until a backfill.
+    /// The maps with features that stay null until a backfill job computes them.
     pub awaiting_backfill: Vec<String>,
-    /// The maps whose erasure was unfinished. It must be run again after a restore.
+    /// The maps in which an erasure (the job that removes an entity's data) was unfinished. It must be run
+    /// again after a restore.
     pub partly_erased: Vec<String>,
     /// The checksum of each file but the metadata, as the node has sent it.
     files: BTreeMap<String, u64>,
@@ -89,7 +90,8 @@ impl<'s, S: BackupStore> BackupWriter<'s, S> {
         Ok(())
     }
 
-    /// Completes the backup. It first removes the files of partitions that have begun again after a failover.
+    /// Completes the backup. It first removes the files that the metadata does not list: after a failover,
+    /// the node sends a partition again from its start, and files of the first attempt may be left over.
     pub async fn finish(self) -> Result<BackupSummary> {
         let incomplete = || Error::internal("the node has sent an incomplete backup");
         let summary = self.summary.ok_or_else(incomplete)?;

@@ -31,7 +31,8 @@ const RESUME: &str =
 pub enum RestoreScope<'a> {
     /// Everything, into an empty cluster.
     Cluster,
-    /// One map with its windows, bindings and models, into a cluster that goes on serving its other maps.
+    /// One map with its window states (the summaries behind its rolling features), its models and the
+    /// bindings that tie them to it, into a cluster that goes on serving its other maps.
     Map {
         /// The map's name in the backup.
         map: &'a str,
@@ -50,8 +51,8 @@ pub struct Restored {
     /// The users that the cluster has gained. They have the access tokens that they had at the time of the
     /// backup.
     pub users: Vec<String>,
-    /// The restored bindings that have a candidate, each with its stage, such as `guarded canary for 5 %`.
-    /// Their rollouts go on.
+    /// The restored bindings that have a candidate (a new revision on trial), each with its stage, such as
+    /// `guarded canary for 5 %`. Their rollouts go on.
     pub candidates: BTreeMap<String, String>,
 }
 

@@ -35,7 +35,7 @@ pub(super) async fn maintain_stream(shared: Arc<Shared>, node: NodeId, mut first
         let is_connected = first.is_none() && shared.state.lock().session.is_connected_to(node);
         match first.take() {
             Some(stream) => run(&shared, stream).await,
-            // Discovery has opened a stream to this node.
+            // Discovery has opened a stream to this node, and runs it in another task. Check again later.
             None if is_connected => tokio::time::sleep(STABLE_AFTER).await,
             None => match reconnect(&shared, node).await {
                 Ok(stream) => run(&shared, stream).await,

@@ -69,7 +69,8 @@ struct State {
     calls: CallTable,
     /// The active stream of each link, indexed by [`LinkId`].
     streams: Vec<ActiveStream>,
-    /// The frame being filled; empty between calls, and kept for its capacity.
+    /// The operations (protobuf field 3) of the frame being filled. It is empty between frames, and kept for
+    /// its capacity.
     frame: Packed<3>,
     /// The number of the latest stream. Numbers tell a link's active stream from one that it has replaced.
     last_stream: u64,

@@ -127,6 +127,8 @@ impl Stream for Writer {
 
         let cluster = session.identity().map_or(0, |identity| identity.cluster);
         let mut statements = Packed::default();
+        // The session passes each operation of the next frame to the closure. It returns the request number
+        // below which all answers have arrived, or `None` if there is nothing to send.
         let acknowledged_below =
             session.frame(link, this.shared.now_us(), |op, tag, number| match op.is_statement() {
                 true => op.append_statement_to(&mut statements, tag),

@@ -29,6 +29,8 @@ pub(super) struct ClusterClock {
 impl ClusterClock {
     /// Asks the node of a packed row for the time; none if it does not answer, or does not know.
     pub(super) async fn read(map: &Map, key: &Key, row: &[u8]) -> Option<Self> {
+        // `Locate` changes nothing, and its answer carries the node's time. The 0 is the occurrence, which
+        // only matters for writes.
         let locate = Verb::Locate(v1::LocateOp { value: Bytes::copy_from_slice(row) });
         let mut answers = timeout(MAX_WAIT, map.call_each(&[(key, &locate, 0)])).await.ok()?;
 

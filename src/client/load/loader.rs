@@ -5,9 +5,9 @@
 //! and leave it in *parts*. Each part is sent as one or more batches, until each of its rows has a final
 //! answer.
 //!
-//! Rows that count in the windows of the same entity, such as one merchant, may go to different partitions.
-//! Such a batch is *ordered*: each row carries its rank among those rows, by which the nodes keep their
-//! order.
+//! Rows that count in the windows (aggregates over recent events) of the same entity, such as one merchant,
+//! may go to different partitions. Such a batch is *ordered*: each row carries its rank among those rows, by
+//! which the nodes keep their order.
 
 use std::mem;
 
@@ -82,9 +82,9 @@ pub struct Loaded {
 /// [send](Self::send) until that returns `None`; at the end, [close](Self::close) the loader, send again, and
 /// get the [report](Self::report).
 ///
-/// Updates whose keys lack their affinity are held for one scan of the map's keys, at the end or once they
-/// take 1 GiB. With an [idempotency key](Map::with_idempotency_key), the loader keeps the key of each row
-/// until it is dropped.
+/// Updates whose keys lack their affinity (the part that selects the partition) are held for one scan of the
+/// map's keys, at the end or once they take 1 GiB. With an [idempotency key](Map::with_idempotency_key), the
+/// loader keeps the key of each row until it is dropped.
 #[derive(Debug)]
 pub struct Loader {
     map: Map,
@@ -198,6 +198,7 @@ impl Loader {
 
         let corrects = mode == LoadMode::Correction;
         let mode = if mode == LoadMode::History { PutMode::History } else { PutMode::Always }.into();
+        // `admit` checks the row, and may return a copy with the times of its labels filled in.
         let verb = match (self.load.admit(&key, value.packed())?, value) {
             (dated, LoadValue::Row(row)) => {
                 Verb::Put(v1::PutOp { value: dated.map_or(row, Bytes::from), mode, ..Default::default() })
@@ -331,8 +332,8 @@ impl Loader {
                 tokio::time::sleep(backoff).await;
             }
 
-            // The refusal of a closed client would blame the rows, and deny that an attempt may have taken
-            // effect.
+            // Stop retrying once the client is closed. Its own refusal is `invalid`, which would blame the
+            // rows and hide that an earlier attempt may have taken effect.
             if self.map.client().is_closed() {
                 self.load.give_up(Error::unavailable("the client was closed during the load"));
             }
@@ -411,16 +412,17 @@ impl Loader {
         LoadAnswer { position, key, result }
     }
 
-    /// The report. Get it before a replay starts: for its warnings, it scans the map after new rows of
-    /// history, and reads two rows after old labels. That needs the grant `read`. It also warns while a
-    /// replay is under way.
+    /// Builds the report. Call it before starting a replay, the backfill job that computes the windows of
+    /// history. For its warnings, it scans the map if new rows of history were loaded, and reads two rows if
+    /// old labels were. That needs the grant `read`. It also warns while a replay is under way.
     pub async fn report(&self) -> LoadReport {
         let found = self.may_have_windows().await;
         self.load.report(&self.map.description().name, found)
     }
 
-    /// Whether a replay is under way, or the check finds a row. In this order, a replay that ends meanwhile
-    /// is not missed.
+    /// Whether stored rows may already have windows that lack the events of this load: a replay is under way,
+    /// or the load's check finds such a row. The replay is tested first, so that one which ends meanwhile is
+    /// not missed.
     async fn may_have_windows(&self) -> Result<bool> {
         Ok(match self.load.past_events_check() {
             None => false,

@@ -32,17 +32,17 @@ type Packed = Result<(Key, LoadValue)>;
 
 impl Map {
     /// Stores rows together; each has its own result, also one that does not fit the schema. Of equal keys
-    /// the last wins, or in an event map the first. If rows leave out a column, one more request asks which
-    /// columns the models read now.
+    /// the last wins, or the first in an event map, where the first write fixes a row. If rows leave out a
+    /// column, one more request asks which columns the models read now.
     ///
     /// In a map with rolling features or context windows they count by event time, then key, and each entity
     /// keeps that order through retries and failovers. If a row times out or is refused as `overloaded`, the
     /// later ones of its entity fail too. See [`Put::too_late`] and [`Put::overwrote`].
     ///
     /// # Errors
-    /// Nothing is stored if a row lacks a field that a model reads (`None` is a value). Nor is it in a map
-    /// with context if a row is more than the map's lateness old: call [`load`](Self::load), which says
-    /// whether the rows are history.
+    /// Nothing is stored if a row lacks a field that a model reads (`None` is a value). In a map with
+    /// context, nothing is stored either if a row is older than the map's allowed lateness: call
+    /// [`load`](Self::load), whose options say whether the rows are history.
     ///
     /// # Examples
     /// ```no_run
@@ -131,7 +131,8 @@ impl Map {
     ///
     /// # Examples
     /// ```no_run
-    /// # async fn example(payments: embergrid_client::Map, rows: Vec<(i64, serde_json::Value)>) -> embergrid_client::Result<()> {
+    /// # async fn example(payments: embergrid_client::Map, rows: Vec<(i64, serde_json::Value)>)
+    /// # -> embergrid_client::Result<()> {
     /// use embergrid_client::{LoadMode, LoadOptions};
     ///
     /// let options = LoadOptions { mode: LoadMode::History, ..Default::default() };

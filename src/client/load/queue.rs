@@ -35,11 +35,11 @@ pub(super) struct Entry {
     pub(super) occurrence: u32,
 }
 
-/// The next task of a driver.
+/// The next task of the loader, which does the I/O.
 pub(super) enum Step {
     /// Send these rows, and offer each that has no error to [`Queue::settle`].
     Send(Vec<Entry>),
-    /// Offer the map's keys to this lookup, and store it in [`Queue::lookup`].
+    /// Offer the map's keys to this search, and store it in [`Queue::lookup`].
     Scan(KeySearch),
     /// Send the updates whose rows were found. Their answers are final.
     Release(Vec<(Entry, Found)>),
@@ -88,7 +88,8 @@ impl Queue {
         }
     }
 
-    /// Returns a row whose answer is final, and holds an update that must be applied after the scan.
+    /// Takes a row that was sent. Returns it if its answer is final. Otherwise holds it, as an update that
+    /// must be applied after the scan.
     pub(super) fn settle(&mut self, entry: Entry, is_applied: bool) -> Option<Entry> {
         if !is_applied && entry.key.affinity().is_none() {
             self.absent.insert(entry.key.clone());

@@ -1,9 +1,10 @@
 //! Orders the rows of a batch in the windows of other entities (protocol rule 93).
 //!
-//! A row may read and count in the windows of another entity, as a card's payment does in those of its
-//! merchant. The rows of a batch go to different partitions, and would reach the merchant's window state in
-//! any order. So the client finds the window states of each row, and gives the row its *rank* among those of
-//! the batch that share each state. The nodes make a row wait for those of lower rank.
+//! A row may read and count in the windows (aggregates over recent events) of another entity, as a card's
+//! payment does in those of its merchant. The rows of a batch go to different partitions, and would reach the
+//! merchant's *window state*, the stored summary of its events, in any order. So the client finds the window
+//! states of each row, and gives the row its *rank* among those of the batch that share each state. The nodes
+//! make a row wait for those of lower rank.
 
 use std::time::Duration;
 
@@ -23,8 +24,9 @@ use crate::{
     },
 };
 
-/// Limits the rows in flight of batches with ranks to half of a session's request numbers. Otherwise the rows
-/// for one node could take all numbers, and wait there for rows that cannot be sent.
+/// Limits the rows in flight of batches with ranks to half of the writes that a session may have unanswered,
+/// each of which takes a request number. Otherwise the rows for one node could take all numbers, and wait
+/// there for rows that cannot be sent.
 #[derive(Debug)]
 pub(crate) struct OrderedRows {
     permits: Semaphore,

@@ -158,8 +158,9 @@ impl<const FIELD: u32> Packed<FIELD> {
         element.put_slice(rest);
     }
 
-    /// Appends an element for the caller to fill in. Numbers are encoded byte by byte: that is a store into a
-    /// slice, but two function calls for a `BytesMut`.
+    /// Appends an element of `len` zeros, and returns them for the caller to fill in. Encoding into a slice
+    /// is faster: prost writes numbers byte by byte, and each byte is one store into a slice, but two
+    /// function calls for a `BytesMut`.
     fn push_zeros(&mut self, len: usize) -> &mut [u8] {
         let start = self.0.len();
         self.0.resize(start + encoding::key_len(FIELD) + prost::length_delimiter_len(len) + len, 0);
@@ -208,6 +209,7 @@ impl<const FIELD: u32> Packed<FIELD> {
         Packed(self.0.split_to(end))
     }
 
+    /// Appends the element at the start of `buf`, whose key prost has already read.
     fn merge(
         &mut self,
         wire_type: WireType,
@@ -333,7 +335,7 @@ fn element(packed: &[u8]) -> Option<(usize, usize)> {
     Some((start, start.checked_add(len)?))
 }
 
-/// The length of the whole elements of a field that `packed` begins with.
+/// The length in bytes of the longest prefix of `packed` that consists of complete elements of `field`.
 fn whole_elements(packed: &[u8], field: u32) -> usize {
     let mut rest = packed;
     while !rest.is_empty()

@@ -185,13 +185,15 @@ impl v1::PutOp {
         }
     }
 
-    /// The row's ranks among the rows of its batch that share a window state. Only the lowest is kept for
-    /// each state: a second would be neither taken nor skipped.
+    /// The row's ranks among the rows of its batch that share a window state, the stored summary of one
+    /// entity's events. The node admits such rows in the order of their ranks. Only the lowest rank is kept
+    /// for each state, because the node would neither take nor skip a second one.
     ///
     /// # Errors
     /// `invalid` if there are too many, or one is malformed.
     pub fn checked_ranks(&self) -> Result<Vec<BatchRank>, Error> {
-        /// Each section that a map can have is read under one entity, and counts under another.
+        /// Each section (one read of another entity's windows) can involve two entities: it is read under
+        /// one, and counts under another.
         const MAX_RANKS: usize = 2 * MAX_SECTIONS;
         let from_wire = |batch_rank: &v1::BatchRank| {
             Some(BatchRank {
@@ -264,7 +266,7 @@ fn put(element: Element<'_>, mut rest: &[u8]) -> Result<v1::PutOp, DecodeError> 
     Ok(put)
 }
 
-/// `None` if the message has parameters and exceeds [`MAX_EXECUTE_BYTES`].
+/// Decodes a SQL update; `None` if it has parameters (field 2) and exceeds [`MAX_EXECUTE_BYTES`].
 fn execute(mut rest: &[u8]) -> Result<Option<v1::ExecuteOp>, DecodeError> {
     let mut execute = v1::ExecuteOp::default();
     let is_long = rest.len() > MAX_EXECUTE_BYTES;

@@ -1,4 +1,4 @@
-//! The files of one backup, in the directory or the bucket of a connection.
+//! The files of one backup, in a local directory or an S3 bucket, which a *connection* names.
 //!
 //! [`Archive`] implements the SDK's [`BackupStore`] on top of a [`Store`]. Scheduled backups use it, and so
 //! does the command line for an `s3://` location. A backup is complete once its file of checksums exists,

@@ -139,6 +139,7 @@ impl Task {
 
     /// Writes all files, and returns their size.
     async fn write(&self, archive: &Archive) -> Result<u64> {
+        // `false` is `skips_lost`: a scheduled backup never leaves out lost partitions or models.
         let mut backup = Backup::begin(self.grid.clone(), Tenant::ANONYMOUS, false).await?;
         let mut writer = BackupWriter::new(archive);
         let mut bytes = 0;
@@ -181,6 +182,7 @@ impl Task {
 /// Deletes the incomplete backups before `newest`, and the complete ones beyond `keep`, which counts
 /// `newest`.
 async fn delete_surplus(all: &Archive, newest: &str, keep: u32) -> Result<()> {
+    // `newest` is the first that is kept.
     let mut kept = 1;
     for name in backup_names::earlier(all.names().await?, newest) {
         let backup = all.within(&name);

@@ -31,7 +31,7 @@ const READS_PER_CALL: usize = 8;
 /// it.
 pub(super) const MAX_LISTED: usize = 2 * DeadLetter::MAX_ROWS as usize;
 
-/// Answers the requests of other nodes from now on.
+/// Registers the handlers with which this node answers these requests.
 pub(crate) fn serve(grid: &Grid, net: &Net) {
     gather::serve::<EditLetters>(grid, net);
     gather::serve::<Usage>(grid, net);
@@ -164,8 +164,8 @@ pub(super) struct Remainder {
     pub(super) until: Timestamp,
 }
 
-/// The size of each letter in bytes, ordered by the place of its record (split and offset) and then by its
-/// key.
+/// The size of each letter in bytes, ordered by the place of its record and then by its key. A place is a
+/// split (such as a file or a topic partition) and an offset in it.
 pub(super) type Listing = BTreeMap<(Place, Key), usize>;
 
 /// Lists the first [`MAX_LISTED`] letters of a remainder.
@@ -220,8 +220,9 @@ impl List {
         while let Some(from) = cursor {
             let shard = grid.scan(self.map, partition, from)?;
             for row in &shard.records {
-                // A row without a readable envelope, such as one that a user has put there, is listed too, at
-                // the first place. The retry then reports it as failed.
+                // The envelope is the letter's metadata, such as its place and time. A row without a readable
+                // one, such as a row that a user has put there, is listed too, at the first place. The retry
+                // then reports it as failed.
                 let (place, time) = match Envelope::peek(schema, row) {
                     Some(envelope) => (envelope.place, envelope.postmark.time),
                     None => (Place::default(), *until),

@@ -85,8 +85,8 @@ impl DeadLetters {
             return Ok(None);
         }
 
-        // The limits are doubled during a retry. A sink has to run to send its letters again, which it could
-        // not do if the full map made it fail at once.
+        // During a retry the usage counts half, which doubles the limits. A sink has to run to send its
+        // letters again, which it could not do if the full map made it fail at once.
         let (rows, bytes) = calls::usage(&self.grid, self.connector.dead_letters).await?;
         if has_capacity(rows, bytes)
             || (self.status.retries.is_under_way() && has_capacity(rows / 2, bytes / 2))

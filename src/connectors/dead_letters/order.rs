@@ -1,9 +1,10 @@
 //! Decides the order in which a retry sends the dead letters of a source, the records that it had given up.
 //!
-//! Two orders matter. Events should arrive by their time, because the rolling features of an event count only
-//! those that arrived before it. But the letters that change one row must keep the order in which they were
-//! read, or an older change would overwrite a newer one. So a letter is sorted by its own event time or by
-//! that of an earlier letter of its row, whichever is later. This module does no I/O.
+//! Two orders matter. Events should arrive by their time, because the rolling features of an event (such as a
+//! card's payments in the last hour) count only the events that arrived before it. But the letters that
+//! change one row must keep the order in which they were read, or an older change would overwrite a newer
+//! one. So a letter is sorted by its own event time or by that of an earlier letter of its row, whichever is
+//! later. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -50,7 +50,9 @@ pub(crate) struct Retries {
     /// The unfinished retry that awaits its next call. A call holds the lock while it runs, so that two calls
     /// do not conflict over the same letters.
     running: tokio::sync::Mutex<Option<Agenda>>,
+    /// The writes that the retries of a source have made themselves.
     pub(crate) own_writes: source::retry::OwnWrites,
+    /// Passes the letters of a sink to its running task.
     pub(crate) mailbox: sink::retry::Mailbox,
 }
 
@@ -95,7 +97,8 @@ pub(crate) struct Letter {
 #[derive(Clone, Debug)]
 pub(crate) enum Outcome {
     Sent,
-    /// The letter was sent as an event, after later ones of its entity.
+    /// The letter was sent as an event, but after newer events of its entity (such as a card), whose features
+    /// lack it.
     Late,
     /// The connector's current spec leaves the record out.
     Filtered,
@@ -113,7 +116,7 @@ enum Route<'a> {
     Sink { force: bool },
 }
 
-/// Runs one call of a retry.
+/// Runs one call of a retry. `adopter` is a user who becomes one of the connector's authors if it is resumed.
 ///
 /// A connector that has failed because its map of letters is full is also resumed. A sink is resumed first,
 /// because its task delivers the letters. A source is resumed last, so that no new record overtakes them.

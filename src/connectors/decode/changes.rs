@@ -1,4 +1,6 @@
-//! The entry points of the [`Decoder`], which find out what kind of record they are given.
+//! The entry points of the [`Decoder`], which turns the records that a source connector reads into writes to
+//! its map. They find out what kind of record they are given, and pass it to the source's *mapping*: its
+//! filter (`where`), and the rules by which fields become the key and the columns.
 //!
 //! Most records are simply a row. But one in JSON or Avro may also be a change event from Debezium, and one
 //! in JSON may be a row in Kafka Connect's wrapper of `schema` and `payload`, or an update that one of the
@@ -89,7 +91,7 @@ impl Decoder {
         let Ok(new_key) = connect::parse(header) else { return false };
 
         // The map's key stays if it is made of fields of the primary key, and neither those nor the affinity
-        // change.
+        // (the column that chooses the row's partition) change.
         let old_value = |input: &Input| metadata.in_key(input).ok()?.map(super::Field::into_json);
         let new_value = |input: &Input| new_key.member(&input.name)?.to_json().ok();
         self.mapping.is_key_a_field()

@@ -1,7 +1,7 @@
-//! Reads the fields of a source's CSV records, with the same parser as `map load`.
+//! Reads the fields of a source connector's CSV records, with the same parser as the command `map load`.
 //!
-//! The fields that the source reads (the *inputs* of its mapping) are looked up once in the header. For each
-//! record, they are then found by the index of their cell.
+//! The source's [`Mapping`], which builds a row from a record, names the fields that it needs: its *inputs*.
+//! They are looked up once in the header. For each record, they are then found by the index of their cell.
 
 use std::collections::HashMap;
 
@@ -59,6 +59,7 @@ impl CsvReader {
         }
 
         let parser = RecordParser::new(delimiter);
+        // An export is recognized by its column of row versions.
         let is_export = cells.contains_key(VERSION);
         Ok(CsvReader { parser, cells: header.len(), positions, is_export })
     }

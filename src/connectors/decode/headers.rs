@@ -12,8 +12,8 @@ use super::{Field, Fields, Input};
 /// The length that stands for a null value.
 const NULL: u32 = u32::MAX;
 
-/// Names and values alternate in one buffer, so that a record costs no allocation per header. Each is
-/// preceded by its length in 4 little-endian bytes.
+/// The headers of one record. Names and values alternate in one buffer, so that a record costs no allocation
+/// per header. Each is preceded by its length in 4 little-endian bytes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Headers(pub(crate) Vec<u8>);
 

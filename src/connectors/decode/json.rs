@@ -1,8 +1,8 @@
 //! Reads the fields of a source's JSON records, without building a tree of each record.
 //!
-//! The paths that the source reads (the *inputs* of its mapping) are compiled into a trie of member names.
-//! One pass over the text follows that trie, keeps each wanted value in a *slot*, and skips all other
-//! members.
+//! The source's [`Mapping`], which builds a row from a record, names the paths that it needs: its *inputs*.
+//! They are compiled into a trie of member names. One pass over the text follows that trie, keeps each wanted
+//! value in a *slot*, and skips all other members.
 //!
 //! That pass does not keep enough for some rarer inputs: elements of arrays, JSON within strings, and values
 //! that are wanted as written, such as an object or a long number for a `str` column. Each of those takes a
@@ -61,7 +61,8 @@ struct Node {
 struct Leaf {
     /// The index in [`Members::slots`].
     slot: usize,
-    /// Whether the elements of an array are kept, for a vector column. Otherwise only an empty array is.
+    /// Whether the elements of an array are kept, for a vector column. Otherwise an empty array stands in for
+    /// it.
     depth: Depth,
     /// Whether a `bytes` column reads the value, so that a string stands for base64.
     is_base64: bool,

@@ -8,16 +8,18 @@
 //!
 //! # From fields to a row
 //!
-//! The source's `where` comes first. Then the key and each column read the field of their own name, unless
-//! `columns` gives them an [expression](embergrid_definitions::expr::RecordExpr). A key without a name is
-//! called `key` there. Other fields are ignored, and so are those of generated columns, so a source can read
-//! the output of a sink. Values convert as in `map load`, and also between types wherever nothing is lost.
+//! The source's filter, `where`, comes first. Then the key and each column read the field of their own name,
+//! unless the source's setting `columns` gives them an [expression](embergrid_definitions::expr::RecordExpr).
+//! A key without a name is called `key` there. Other fields are ignored, and so are those of the columns that
+//! the grid fills itself, so a source can read the output of a sink. Values convert as in the command
+//! `map load`, and also between types wherever nothing is lost. `@key` is the key of the Kafka record.
 //!
 //! - A **put** needs the key, every column that cannot be null, and every input of a model, even if only as
 //!   an explicit null.
-//! - An **update** needs the key and the affinity, and sets the columns whose fields the record has.
-//! - A **plain map** stores the bytes of the record unchanged. They are parsed only if the key or `where`
-//!   reads their fields.
+//! - An **update** needs the key and the affinity (the column that chooses the row's partition), and sets the
+//!   columns whose fields the record has.
+//! - A **plain map**, which has no columns, stores the bytes of the record unchanged. They are parsed only if
+//!   the key or `where` reads their fields.
 //! - A key is a string or an integer, and never empty. `@key` is decoded, unless its key or column is of type
 //!   `bytes`.
 //! - A **tombstone** is a delete of the row of `@key`. If the row's key is a field and `@key` is a JSON

@@ -8,10 +8,11 @@ use embergrid_types::{Error, Key, Result};
 use super::{Decoder, Metadata, ProtobufReader, Reader};
 use crate::{definition::SourceDefinition, source::Decoded};
 
-/// A source that decodes the bytes that it is given, without a cluster or another system.
+/// A source connector that decodes the bytes that it is given, without a cluster or another system.
 pub struct Probe(pub(crate) SourceDefinition);
 
 impl Probe {
+    /// The metadata of every probed record: only a topic, whose name does not matter.
     pub(crate) const METADATA: Metadata<'static> = Metadata::of("t");
 
     /// Takes the bodies of the TOML tables of a map and its source, and panics if either is invalid.

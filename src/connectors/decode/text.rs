@@ -27,7 +27,8 @@ pub(super) struct TextReader {
     /// For each input, by its index: the number of its group, and the remaining steps of its path, into the
     /// JSON in that group. `None` if the pattern has no such group.
     groups: Vec<Option<(usize, Vec<Step>)>>,
-    /// The value of a group that has not taken part in the match: null in a put, and absent in an update.
+    /// The value that is reported for a group that has not taken part in the match. It is null if the source
+    /// puts whole rows, and `None` if it updates stored ones, whose column then keeps its value.
     unset: Option<Field<'static>>,
 }
 

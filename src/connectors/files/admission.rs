@@ -1,8 +1,8 @@
 //! Helps a file source to choose which waiting files are opened next.
 //!
-//! A file is read as a *split*, and a source has a limited number of open splits. A new file gets one only if
-//! it is readable. If the source merges its files by event time and not all of them fit, those with the
-//! earliest events go first.
+//! A file is read as a *split*, an ordered sequence of records whose progress the cluster tracks, and a
+//! source has a limited number of open splits. A new file gets one only if it is readable. If the source
+//! merges its files by event time and not all of them fit, those with the earliest events go first.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -77,6 +77,7 @@ impl FirstEvents {
 /// Reads a file up to its first event, and returns the sort key of that event.
 async fn first_event(input: &Input, file: &Arc<File>, merge: &MergeWriter) -> Result<Option<SortKey>> {
     let mut reader = input.open(file, &file.name, SAMPLE_BYTES).await?;
+    // Resuming at zero makes a Parquet file that is out of order sort its rows first.
     reader.resume(Offset::ZERO, Offset::ZERO);
     while let Some(items) = reader.next().await? {
         if let Some(first) = items.iter().find_map(|item| merge.sort_key(item)) {

@@ -174,8 +174,8 @@ impl Bucket {
         }
     }
 
-    /// Returns the matching objects sorted by path, and a listing with the invalid keys and the tables that
-    /// were seen on the way.
+    /// Returns the matching objects sorted by path, and a listing with the invalid keys and the Delta,
+    /// Iceberg or Hudi tables that were seen on the way.
     pub(super) async fn list(&self, pattern: &Pattern) -> Result<(Vec<Object>, Listing)> {
         key(&pattern.prefix)?;
 
@@ -240,6 +240,7 @@ impl Bucket {
         optional(found)?.map(|meta| self.object(meta)).transpose()
     }
 
+    /// Reads a range of the object. Fails with `conflict` if its ETag is no longer the listed one.
     pub(super) async fn read(&self, object: &Object, range: Range<u64>) -> Result<Bytes> {
         let range = range.start..range.end.min(object.size);
         if range.is_empty() {
@@ -256,6 +257,7 @@ impl Bucket {
         response.bytes().await.map_err(read_error)
     }
 
+    /// Creates an object. Returns false if it exists.
     pub(super) async fn create(&self, path: &str, content: Bytes) -> Result<bool> {
         match self.client.put_opts(&key(path)?, content.into(), PutMode::Create.into()).await {
             Ok(_) => Ok(true),
@@ -278,7 +280,8 @@ impl Bucket {
     }
 
     /// Checks that objects can be created, and that the store refuses to create one twice. A store that
-    /// ignores `If-None-Match` would let a stale task of a sink overwrite its successor's file.
+    /// ignores `If-None-Match` would let a stale task of a sink (a connector that writes a map's changes to
+    /// files) overwrite its successor's file.
     pub(super) async fn check_writable(&self, directory: &str) -> Result<()> {
         let path = format!("{}/.embergrid-{:016x}.tmp", directory.trim_end_matches('/'), fastrand::u64(..));
         self.create(&path, Bytes::new()).await?;
@@ -352,7 +355,7 @@ fn key(path: &str) -> Result<Path> {
     Path::parse(path).map_err(|error| Error::invalid(format!("`{path}` is not a path in a bucket: {error}")))
 }
 
-// The client panics on a request that it cannot sign, so these are checked first.
+// The client panics on a request that it cannot sign, so the following functions check its settings first.
 
 fn check_endpoint(endpoint: &str) -> Result<()> {
     let is_http = endpoint.starts_with("http://") || endpoint.starts_with("https://");

@@ -1,4 +1,5 @@
-//! Checks a file source before it is applied, by listing its files and reading the first records.
+//! Checks a file source, a connector that reads files into a map, before its definition is applied. It lists
+//! the files and reads the first records, so that the user learns of a wrong path or format at once.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -24,6 +25,7 @@ const CHECKED_STEPS: usize = 32;
 /// can be read. A single bad file, or the lack of any file, only gives a warning.
 pub(crate) async fn check_source(source: &SourceDefinition, preview: usize) -> Result<Checked> {
     let mut input = Input::new(source)?;
+    // No log is being read yet, and the time is irrelevant to a single listing.
     let listing = input.list(BTreeSet::new(), 0).await?;
     let files: Vec<_> = listing.files.iter().filter(|file| file.is_wanted).take(CHECKED_FILES).collect();
 
@@ -34,6 +36,7 @@ pub(crate) async fn check_source(source: &SourceDefinition, preview: usize) -> R
     for file in &files {
         match sample(&input, file, wanted_items).await {
             Ok(more) => items.extend(more),
+            // The file has changed or gone since the listing, which is no fault.
             Err(error) if is_outdated(&error) => {}
             Err(error) => faults.push((file.name.clone(), error)),
         }

@@ -1,5 +1,6 @@
 //! Confines the file access of connectors to the directories in the setting `connectors.roots`, and to the
-//! directories of one connection.
+//! directories of one *connection*, the resource by which a user names a directory for sources, sinks or
+//! backups.
 //!
 //! Users choose the paths, so neither `..` nor a symbolic link may lead them to other files of the node. A
 //! path is first resolved and checked. The resolved path is then opened component by component, without

@@ -64,7 +64,7 @@ pub(super) struct Access {
     pub(super) stop: CancellationToken,
 }
 
-/// The stored bytes of one version of a log.
+/// The stored bytes of one version of a *log*: a text file on disk, which may grow and be rotated.
 #[derive(Clone, Default)]
 pub(super) struct LogBytes {
     /// The log's descriptor, if it is held open.
@@ -327,6 +327,8 @@ fn skip_zeros(reader: &mut impl BufRead, limit: u64) -> io::Result<bool> {
 
 /// Refuses Parquet and the unsupported compressions, which are recognized by the path or the first bytes.
 fn check_format(path: &str, first: &[u8]) -> Result<()> {
+    // The magic number is followed by the first byte of a page header, so that text which begins with `PAR1`
+    // passes.
     if first.starts_with(b"PAR1\x15") {
         return Err(
             Error::invalid("it is a Parquet file").hint("set `encoding = \"parquet\"`, or narrow `path`")

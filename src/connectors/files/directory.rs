@@ -66,6 +66,7 @@ impl Directory {
         Confinement::new(&self.options).with_backups(self.serves_backups)
     }
 
+    /// Reads may follow links, but only into the directories that the connection allows.
     pub(super) fn for_reading(&self) -> Result<Confinement> {
         self.confinement().within(&self.path, &self.allowed)
     }
@@ -194,6 +195,7 @@ impl Directory {
         let confinement = self.for_writing()?;
         let mut full = self.path.to_path_buf();
         let mut directory = confinement.open(&full)?;
+        // A backup holds all rows of the cluster, so its directories are private to the node's user.
         let mode = Mode::from_raw_mode(if self.serves_backups { 0o700 } else { 0o777 });
 
         for name in path.split('/').filter(|name| !name.is_empty()) {

@@ -9,9 +9,10 @@
 //!
 //! - One after another, in the order of their opening. The records of one file are committed before those of
 //!   the next are sent.
-//! - Merged by event time, for a map with rolling features. The merge says which split it needs next. It
-//!   needs the first event of every split before any can pass, and there may be a thousand. So with many
-//!   files, a small *sample* of each is read first, and its reader is closed until that sample has passed.
+//! - Merged by event time, for a map with rolling features (aggregates over earlier events, which depend on
+//!   their order). The merge says which split it needs next. It needs the first event of every split before
+//!   any can pass, and there may be a thousand splits. So with many files, a small *sample* of each is read
+//!   first, and its reader is closed until that sample has passed.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -78,7 +79,7 @@ struct ReadParameters {
 enum Step {
     /// Some records, and the offset up to which the file is now read.
     Records(Vec<Item>, Offset),
-    /// The goal is reached, or the file is set aside.
+    /// The goal is reached, or the file is unreadable and is set aside for a later try.
     End,
     /// The file is no longer as it was listed.
     Outdated,
@@ -318,8 +319,8 @@ impl Feed {
 }
 
 impl Cursor {
-    /// Makes the listed version of the file the cursor's goal, unless it has one. Returns whether the split
-    /// has or may get further records.
+    /// Makes the listed version of the file the cursor's goal, unless it has one. Returns the state of the
+    /// split's end: it has unread records (`Behind`), may get more (`AtEnd`), or will get none (`Finished`).
     fn aim(&mut self, round: &Round<'_>) -> Tail {
         let Some(entry) = round.registry.entries.get(&self.key) else { return Tail::Finished };
         if self.goal.is_none()
@@ -445,6 +446,7 @@ fn set_tails(
             // This file has to wait. It poses as finished, so that the merge does not ask for it yet.
             tail = Tail::Finished;
             if earlier_tail != Tail::Behind {
+                // The earlier file is read to its end, and this one continues it.
                 merge.set_tail(earlier, Tail::Continued);
             }
         } else if tail == Tail::Behind || merge.holds(id) {

@@ -26,13 +26,14 @@ pub(super) enum Extent {
 /// The checkpoint of a [`File`]: the file as it was last seen, and the position in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct FileCheckpoint {
-    /// See [`File::fingerprint`].
+    /// The file's [fingerprint](File::fingerprint): the hash of a log's first record, or else of the path.
     pub(super) fingerprint: u64,
     pub(super) inode: u32,
-    /// The [`tag`] of its path.
+    /// The [`tag`], a 32-bit hash, of its path.
     pub(super) path: u32,
     pub(super) version: u64,
-    /// The offset of the last record that was read.
+    /// The offset of the last record that was read. For text, that is the length and the CRC-32 of the
+    /// content so far.
     pub(super) end: Offset,
     pub(super) extent: Extent,
     /// Whether the file was a log that could still get further lines.

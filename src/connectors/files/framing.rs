@@ -4,7 +4,8 @@
 //! It gives each record an offset, which is the length and the CRC-32 of the file up to the record's end. A
 //! last record without a line break is held back, because its writer may not have finished it.
 //!
-//! A *hole*, a run of zero bytes before a record, is skipped but counts in the offsets.
+//! A *hole*, a run of zero bytes before a record, is skipped but counts in the offsets. It appears when a log
+//! is truncated while its writer goes on at its old position.
 
 use bytes::Bytes;
 use embergrid_row_files::{Dialect, Records};

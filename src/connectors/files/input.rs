@@ -34,7 +34,8 @@ use crate::{
 
 /// The number of chunks that one request to a bucket fetches.
 const CHUNKS_PER_REQUEST: usize = 8;
-/// The interval at which a bucket is searched for a table above the pattern, in microseconds.
+/// The interval at which a bucket is searched for a Delta, Iceberg or Hudi table in the directories above the
+/// pattern, in microseconds.
 const TABLE_CHECK_US: u64 = 60_000_000;
 
 /// Lists and opens the files of a source.
@@ -113,6 +114,7 @@ impl Input {
 
     async fn list_lake(&mut self, now_us: u64) -> Fallible<Listing> {
         let (objects, mut listing) = self.access.store.survey(self.pattern.clone()).await?;
+        // Only Parquet files can be part of a table.
         if self.text.is_none() {
             let paths = objects.iter().map(|object| &*object.path);
             let used = directories(paths.chain([&*self.pattern.prefix]));
@@ -150,8 +152,8 @@ impl Input {
         Ok(listing)
     }
 
-    /// Opens a file at its start, to be read in chunks of about `chunk_bytes`. `name` becomes the `@topic` of
-    /// its records.
+    /// Opens a file at its start, to be read in chunks of about `chunk_bytes`. `name` becomes the metadata
+    /// field `@topic` of its records, which the source's expressions can read.
     pub(super) async fn open(&self, file: &Arc<File>, name: &str, chunk_bytes: usize) -> Result<Reader> {
         match (&self.text, &file.body) {
             (Some(text), _) => {

@@ -1,9 +1,9 @@
 //! Computes the checksums by which a file source recognizes its files, and tracks the files that cannot be
 //! read.
 //!
-//! After each listing, the planner asks for the *offset* of files at certain positions, that is the length
-//! and the CRC-32 of their content up to there. The answers are cached for as long as that version of the
-//! file is listed.
+//! Logs are renamed, copied and compressed, so names do not identify them. After each listing, the planner
+//! therefore asks for the *offset* of files at certain positions, that is the length (`major`) and the CRC-32
+//! of their content up to there. The answers are cached for as long as that version of the file is listed.
 //!
 //! A bad file is *set aside*: it is reported as a warning and skipped, and tried again with exponential
 //! backoff.

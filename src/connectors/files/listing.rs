@@ -36,7 +36,8 @@ pub(super) struct Listing {
     pub(super) unreadable: BTreeSet<u32>,
     /// Whether a directory could not be listed.
     pub(super) is_partial: bool,
-    /// The tables below the pattern's prefix, in a bucket.
+    /// The Delta, Iceberg or Hudi tables below the pattern's prefix, in a bucket. A source refuses to read
+    /// those.
     pub(super) tables: BTreeSet<Table>,
 }
 
@@ -119,7 +120,7 @@ pub(super) enum Place {
     Listed,
 }
 
-/// The way to a file's bytes.
+/// The location of a file's bytes.
 #[derive(Clone)]
 pub(super) enum Body {
     /// Text on disk, which grows and is rotated.
@@ -177,6 +178,8 @@ fn log_order(path: &str) -> (&str, bool, Reverse<u16>, &str) {
     let path = uncompressed(path);
     let stem = path.trim_end_matches(|c: char| c.is_ascii_digit() || matches!(c, '.' | '-' | '_'));
     let suffix = &path[stem.len()..];
+    // Only a short number without a leading zero counts rotations. Any other suffix, such as a date, sorts as
+    // text.
     let number = match suffix.strip_prefix('.') {
         Some(digits) if digits.len() <= 3 && !digits.starts_with('0') => digits.parse().unwrap_or(0),
         _ => 0,

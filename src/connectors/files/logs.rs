@@ -60,7 +60,7 @@ struct Log {
 struct Head {
     /// The facts about the stored bytes. It holds no descriptor.
     bytes: LogBytes,
-    /// The hash of header and first record, if there is a record.
+    /// The file's fingerprint: the hash of header and first record, if there is a record.
     hash: Option<u64>,
     /// The position of that record or header, if it lacks its line break.
     tail: Option<u64>,

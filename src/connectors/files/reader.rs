@@ -102,7 +102,8 @@ impl Reader {
         matches!(self, Reader::Text(text) if text.content.lock().is_compressed())
     }
 
-    /// Frees the pages of Parquet, or the window of zstd, in exchange for a temporary file.
+    /// Frees the memory of Parquet's pages or of zstd's window, in exchange for a temporary file. A source
+    /// needs this when it reads many files side by side.
     pub(super) async fn release(&mut self, scratch: &Scratch) -> Result<()> {
         match self {
             Reader::Text(text) if text.content.lock().is_zstd => {

@@ -73,7 +73,8 @@ pub(super) struct Records {
 }
 
 impl Records {
-    /// Begins at the start of a file. `seed` stands for the file in the `@id` of its records.
+    /// Begins at the start of a file. `seed` stands for the file in `@id`, the metadata field that identifies
+    /// each record.
     pub(super) fn new(format: &TextFormat, path: &str, seed: u64) -> Self {
         let format = format.clone();
         let start = Offset::ZERO;
@@ -117,6 +118,7 @@ impl Records {
         self.buffer.is_empty()
     }
 
+    /// Hands in the next bytes of the file. Call it only when [`needs_bytes`](Self::needs_bytes) is true.
     pub(super) fn fill(&mut self, bytes: Bytes) {
         self.buffer = bytes;
     }

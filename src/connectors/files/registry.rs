@@ -62,7 +62,7 @@ pub(super) struct OpenSplit {
     /// records are lost.
     pub(super) final_checkpoint: Option<FileCheckpoint>,
     /// Whether the split's watermarks lie beyond what any file has. Its records cannot be read again anyway,
-    /// so it closes without waiting for their release.
+    /// so it closes without waiting for `is_released`.
     pub(super) is_cut: bool,
     /// Whether all records that were read are committed.
     pub(super) is_committed: bool,
@@ -148,6 +148,7 @@ impl Registry {
 
     /// Adds a file, and returns its key.
     pub(super) fn add(&mut self, file: &Arc<File>, end: Offset, extent: Extent) -> u64 {
+        // The key is the fingerprint mixed with the inode, or else the next free number.
         let mut key = file.fingerprint ^ u64::from(file.inode);
         while key == START_KEY || self.entries.contains_key(&key) {
             key = key.wrapping_add(1);

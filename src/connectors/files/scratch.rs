@@ -1,4 +1,5 @@
-//! Scratch space: temporary files for what a source cannot keep in memory.
+//! Scratch space: temporary files for what a source connector cannot keep in memory, such as the rows of a
+//! Parquet file that it sorts.
 
 use std::{io, path::PathBuf};
 

@@ -1,7 +1,8 @@
-//! The main loop of a file source.
+//! The main loop of a file source, a connector that reads the files of a directory or a bucket into a map.
 //!
-//! A file is read as a *split*, which is opened and closed by a change of the catalog, the cluster's
-//! replicated metadata. Each round of the loop has four steps:
+//! A file is read as a *split*, an ordered sequence of records, which is opened and closed by a change of the
+//! catalog, the cluster's replicated metadata. The splits are read one after another, or *merged* by event
+//! time. Each round of the loop has four steps:
 //!
 //! 1. List the files, and *plan*: match them with the [`Registry`] of known files, to find those with unread
 //!    records.
@@ -89,6 +90,8 @@ impl<'a> FileTask<'a> {
             observed.behind_since_us.get_or_insert(self.task.mono_us());
         });
 
+        // A seek is a request to position the source: it is new or was reset, or the user has resumed it with
+        // `--skip`.
         match self.task.seek() {
             Some(Seek::To(start)) => self.start(start).await?,
             Some(Seek::Skip) => return self.skip().await,
@@ -288,6 +291,7 @@ impl<'a> FileTask<'a> {
     /// Takes the next waiting files, and returns the splits to open for them.
     async fn admit(&mut self, findings: &mut Vec<Finding>) -> Result<Vec<Split>> {
         let free = MAX_SPLITS - self.feed.splits().len();
+        // If not all waiting files fit into a merge, those with the earliest events go first.
         if let Some(merge) = &self.feed.merge
             && self.waiting.len() > free
         {

@@ -50,6 +50,7 @@ impl Admin {
             End::Stable => "read_committed",
             End::HighWatermark => "read_uncommitted",
         };
+        // This consumer reads nothing. It is polled only so that librdkafka runs its callbacks.
         let poll = |client: &BaseConsumer<Callbacks>| drop(client.poll(POLL));
         Ok(Admin {
             client: endpoint.client(&[("isolation.level", isolation)], poll, |_| {})?,

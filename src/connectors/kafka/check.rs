@@ -47,6 +47,7 @@ pub(crate) async fn check_source(
     let endpoint = Endpoint::new(&source.options, connection)?;
     let admin = Admin::new(&endpoint, name, End::Stable)?;
     let topic = admin.require().await?;
+    // Each partition becomes a split, a sequence of records for which the grid keeps an offset.
     if topic.partitions > MAX_SPLITS {
         return Err(Error::invalid(format!(
             "expected a Kafka topic of at most {MAX_SPLITS} partitions, but `{name}` has {}",
@@ -114,8 +115,9 @@ pub(super) async fn sample(
     Ok(items)
 }
 
-/// Checks that the topic exists, and for exactly-once delivery that the checkpoint topic exists or can be
-/// created. Returns a warning if the topic's compaction would discard rows.
+/// Checks that the topic exists. For exactly-once delivery, it also checks that the topic for the sink's
+/// checkpoints, its committed positions, exists or can be created. Returns a warning if the topic's
+/// compaction would discard rows.
 pub(crate) async fn check_sink(
     sink: &SinkDefinition,
     connection: &KafkaConnection,

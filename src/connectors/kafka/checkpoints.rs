@@ -65,8 +65,8 @@ impl Checkpoints {
         })
     }
 
-    /// Reads the last committed checkpoint. Call it after fencing the earlier tasks of the sink, which
-    /// completes their transactions.
+    /// Reads the last committed checkpoint. Call it after fencing the earlier tasks of the sink: Kafka then
+    /// commits or aborts their open transactions.
     pub(super) async fn last(&self) -> Result<Option<Checkpoint>> {
         let admin = Admin::new(&self.endpoint, &self.topic, End::HighWatermark)?;
         let start = admin.offsets(1, Start::Earliest).await?[0];
@@ -95,6 +95,7 @@ impl Checkpoints {
     /// Reads the topic from the offset `from` until it reaches `end`, and returns the last committed
     /// checkpoint there.
     async fn last_between(&self, from: u64, end: u64) -> Result<Option<Checkpoint>> {
+        // The topic's name also serves as the consumer group. The topic has only partition 0.
         let (reader, mut batches) =
             Reader::start(&self.endpoint, &self.topic, &self.topic, vec![(0, from)]).await?;
 

@@ -103,6 +103,7 @@ fn request(
         check(set, reason.as_ptr())?;
 
         send(native, options.0, queue.0);
+        // The wait is longer than the request's own timeout, so that librdkafka's error can arrive first.
         let event =
             Owned::new(sys::rd_kafka_queue_poll(queue.0, 2 * TIMEOUT_MS), sys::rd_kafka_event_destroy)
                 .ok_or(Code::OperationTimedOut)?;
@@ -153,6 +154,8 @@ pub(super) fn create_compacted_topic(
 ) -> Result<()> {
     let name = c_string(topic)?;
     let mut reason = [0; 128];
+    // The new topic has 1 partition, and -1 stands for the default replication factor.
+    //
     // SAFETY: as in `describe_topic`; `reason` has the stated length.
     unsafe {
         let new = sys::rd_kafka_NewTopic_new(name.as_ptr(), 1, -1, reason.as_mut_ptr(), reason.len());

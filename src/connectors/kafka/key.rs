@@ -67,7 +67,7 @@ impl KeyDecoder {
         let header = record.headers.last("__key_schema_id").flatten();
         let encoding = match self.encoding.or_else(|| detect(key, header.is_some())) {
             // Eight bytes that begin with a zero may be a long, or a schema id followed by three bytes of
-            // Avro.
+            // Avro. They are taken for Avro if the registry has a schema for the topic's keys.
             None if key.len() == 8 && key[0] == 0 => self.has_subject().await?.then_some(KeyEncoding::Avro),
             known => known,
         };

@@ -10,6 +10,7 @@ use embergrid_types::{Error, Result};
 /// Every key is compared until this many in succession have matched. After that, one in this many is.
 const RUN: u64 = 127;
 
+/// The state of the check for one source.
 #[derive(Debug, Default)]
 pub(super) struct KeyCheck {
     /// The number of records with values so far.

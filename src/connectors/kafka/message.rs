@@ -117,6 +117,7 @@ impl Encoder {
     }
 
     /// Writes the record's key into its buffer: a single part as text, and several parts as a JSON object.
+    /// `packed` is the row as the map stores it.
     fn write_key(&mut self, key: &Key, packed: &[u8]) -> Result<()> {
         let value = |column: Option<usize>| -> Result<Scalar<'_>> {
             if let Some(schema) = self.map.map.schema()

@@ -23,14 +23,16 @@
 //! # Sink
 //!
 //! A change becomes a JSON object of the row's key and columns, or for a removal a tombstone. The record's
-//! key is the affinity; without one, or with `removals = "delete"`, it is the row's key; `key` chooses other
+//! key is the row's affinity, the value that chooses its partition of the grid, such as the card of a
+//! payment. Without an affinity, or with `removals = "delete"`, it is the row's key; `key` chooses other
 //! columns. Keys are partitioned as by the Java client. The header `op` is `insert`, `update`, `delete` or
 //! `snapshot`; `position` is `PARTITION:POSITION` in the map, and absent in a snapshot. A record above the
 //! topic's `max.message.bytes` is a dead letter. The topic must exist.
 //!
-//! - `exactly_once`: about every 50 ms, records and checkpoint commit in one transaction. The checkpoint goes
-//!   to the compacted topic `embergrid_CLUSTER_ID`, which the sink creates, and which stays when the sink is
-//!   deleted. The transactional id has the same name, and fences stale tasks.
+//! - `exactly_once`: about every 50 ms, the records commit in one transaction with the checkpoint, the
+//!   position from which the sink resumes. The checkpoint goes to the compacted topic `embergrid_CLUSTER_ID`,
+//!   which the sink creates, and which stays when the sink is deleted. The transactional id has the same
+//!   name, and fences stale tasks.
 //! - `at_least_once`: an idempotent producer without a delivery timeout. The checkpoint goes to the catalog
 //!   each second, after the acknowledgements.
 //!

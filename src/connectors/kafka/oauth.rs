@@ -83,6 +83,7 @@ impl TokenSource {
         Ok(OAuthToken {
             token: token.to_owned(),
             principal_name: self.client_id.clone(),
+            // Despite its name, this is the time of expiry. A token counts as valid for at most a day.
             lifetime_ms: now.0 + (lifetime_s.min(86_400) * 1_000).cast_signed(),
         })
     }

@@ -17,7 +17,7 @@ use super::{
     tail::Polled,
 };
 
-/// The settings of a consumer with a queue for each of `partitions`.
+/// The settings of a consumer that reads `partitions` partitions, each through a queue of its own.
 ///
 /// The queues share 4 MiB, but each holds at least two of the chunks that the merge reads at a time. A queue
 /// that a single chunk drains therefore cannot have been full, and its fetches were not stopped.
@@ -26,6 +26,7 @@ pub(super) fn settings(partitions: usize) -> Vec<(&'static str, String)> {
     vec![
         ("enable.partition.eof", "true".to_owned()),
         ("queued.max.messages.kbytes", (bytes >> 10).to_string()),
+        // Despite its name, this caps the queue's records: fetching stops at either limit.
         ("queued.min.messages", (bytes / 128).to_string()),
         ("max.partition.fetch.bytes", bytes.to_string()),
         // A broker has one fetch in flight. A long poll for its idle partitions would starve those whose

@@ -80,7 +80,8 @@ impl Record {
 #[derive(Default)]
 pub(super) struct Batch {
     pub(super) records: Vec<Record>,
-    /// The next offset of partitions after these records. It counts transaction markers and aborted records.
+    /// For each partition, its next offset after these records, which counts transaction markers and aborted
+    /// records. It is empty in most batches: see [`POSITIONS_EVERY`].
     pub(super) positions: Vec<(i32, u64)>,
     /// The failure that followed the records.
     pub(super) failure: Option<Failure>,
@@ -145,6 +146,7 @@ impl Reader {
         queue.ok_or_else(|| self.explain(Code::UnknownPartition.into()))
     }
 
+    /// The consumer's next offset in a partition; `None` before it has polled anything.
     pub(super) fn position(&self, partition: i32) -> Option<u64> {
         ffi::position(&self.client.native, &self.topic, partition)
     }
@@ -154,6 +156,7 @@ impl Reader {
         self.client.events.explain(failure, &format!("read the Kafka topic `{}`", self.topic))
     }
 
+    /// The end of a partition as of the last fetch; `None` before the first.
     pub(super) fn high_watermark(&self, partition: i32) -> Option<u64> {
         ffi::cached_high_watermark(&self.client.native, &self.topic, partition)
     }

@@ -3,6 +3,9 @@
 //! The formats themselves are handled by [`Decoder`], which all sources share. This module adds the parts
 //! that are special to Kafka: keys with an encoding of their own, Avro schemas from a registry, and
 //! tombstones (records without a value), which may or may not stand for deletes.
+//!
+//! A *dead letter* is a record that the source gives up, and stores for a later retry. A source with an
+//! `envelope` reads change events in Debezium's format.
 
 use std::{
     collections::HashMap,
@@ -63,7 +66,7 @@ enum TombstoneRule {
     Always,
     /// All except a tombstone that directly follows the delete of its key. Debezium sends such a pair for
     /// each delete, but compaction may leave only the tombstone. For each partition whose last record has
-    /// written no row, the map has the hash of that record's key.
+    /// written no row, the `HashMap` has the hash of that record's key.
     UnlessDeleted(HashMap<i32, u128>),
 }
 
@@ -116,8 +119,9 @@ impl RecordDecoder {
             let writes = self.writes(split, record).await?;
             self.tombstones.note(record, &writes);
 
-            // A record may yield both a removal and a write. The removal then gets the offset `within`, from
-            // which a reader would read the record again.
+            // An item's offset is the one after its record. But a record may yield both a removal and a
+            // write. The removal then gets the offset `within`, so that a reader that resumes there reads the
+            // record again.
             let within = Offset { major: record.offset, minor: 1 };
             let context = Context::Kafka {
                 split: split.clone(),

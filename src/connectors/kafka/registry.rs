@@ -108,7 +108,8 @@ impl Registry {
         }))
     }
 
-    /// Checks that a registry answers at the URL, and accepts the login.
+    /// Checks that a registry answers at the URL, and accepts the login. It asks for the schema id 0, which
+    /// no schema has, and expects the registry's own "not found".
     pub(super) async fn ping(&self) -> Result<()> {
         self.get(&SchemaId::Number(0).path()).await.map(drop)
     }

@@ -89,6 +89,7 @@ pub(crate) async fn open_target(
     }))
 }
 
+/// The connection of a sink's task to its topic.
 struct KafkaTarget {
     producer: Producer,
     encoder: Encoder,
@@ -120,6 +121,7 @@ impl Target for KafkaTarget {
         self.encoder.rivals()
     }
 
+    /// Initializing the transactions fences every earlier producer with the same transactional id.
     fn fence(&mut self) -> BoxFuture<'_, Fallible<()>> {
         async move {
             if self.checkpoints.is_some() {

@@ -16,7 +16,8 @@ pub(super) fn identity(name: &str, topic: Topic, partition: usize) -> String {
     format!("{name}/{:032x}/{partition}", topic.id)
 }
 
-/// The partition of a split. `None` if the split belongs to an earlier topic of that name.
+/// The partition of a split. `name` is the topic's name, here and below. `None` if the split belongs to an
+/// earlier topic of that name.
 pub(super) fn partition(name: &str, topic: Topic, split: &Split) -> Option<usize> {
     let partition = split.identity.rsplit('/').next()?.parse().ok()?;
     (partition < topic.partitions && split.identity == identity(name, topic, partition)).then_some(partition)

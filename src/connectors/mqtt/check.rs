@@ -70,6 +70,8 @@ async fn connect(options: &Options, connection: &MqttConnection) -> Result<Clien
 /// Checks that a source's definition can work with MQTT, and creates its decoder.
 pub(super) fn checked_decoder(source: &SourceDefinition, connection: &MqttConnection) -> Result<Decoder> {
     check_spec(&source.entry.spec)?;
+    // In a map with rolling features (aggregates over earlier events), a repeated message must not count
+    // twice.
     if source.map.rolling.is_some() {
         check_lifetime(source.map.map.expiry, connection.session_expiry_ms()?)?;
     }
@@ -89,7 +91,7 @@ fn check_parts(mapping: &Mapping) -> Result<()> {
         .hint(format!("{LASTING_KEY}, or else use `@id`")))
 }
 
-/// Warns if the source reads `@id`, which differs when the broker repeats a message.
+/// Warns if the source reads `@id`, the id of a delivery, which differs when the broker repeats a message.
 fn id_warning(mapping: &Mapping) -> Option<String> {
     let reader = mapping.reader_of(Part::Id)?;
     Some(format!(

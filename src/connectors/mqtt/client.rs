@@ -113,6 +113,7 @@ impl Client {
         })
     }
 
+    /// Subscribes to the source's topic filter.
     pub(super) async fn subscribe(&mut self, filter: &str) -> Result<()> {
         self.sender.send(vec![subscription(SUBSCRIPTION_ID, [filter.to_owned()])]).await?;
 

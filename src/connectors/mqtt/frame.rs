@@ -113,6 +113,7 @@ fn message(first: u8, mut body: Bytes, is_truncated: bool) -> Option<Message> {
 /// Consumes one property from `rest`, and adds it to `user` if it is a user property. Returns `None` at the
 /// end of the properties, or at a malformed one.
 fn take_property(rest: &mut &[u8], user: &mut Headers) -> Option<()> {
+    // `skipped` is the number of bytes of the property's value that are still to be passed over.
     let skipped = match rest.try_get_u8().ok()? {
         USER_PROPERTY => {
             user.push(take_string(rest)?, Some(take_string(rest)?));

@@ -16,7 +16,8 @@ use super::client::{Client, subscription};
 /// The number of markers. This many tasks in a row must die between check and renewal before an intact
 /// session is taken for lost.
 const MARKERS: u16 = 4;
-/// The first of the packet identifiers that this module uses. The source's own subscription has 1.
+/// The first of the packet identifiers that this module uses. The source's own subscription has 1. The tests
+/// of the markers take the first [`MARKERS`], and the trial subscription and the renewal take the next two.
 const FIRST_ID: u16 = 2;
 
 fn filter(client_id: &str, number: u16) -> String {

@@ -72,7 +72,8 @@ async fn subscribe(task: &SourceTask, connection: &MqttConnection) -> Fallible<C
         expiry_seconds: u32::try_from(connection.session_expiry_ms()?.div_ceil(1000)).unwrap_or(u32::MAX),
     };
 
-    // Connecting takes the session away from any other node.
+    // Connecting takes the session away from any other node. A node without its lease may have lost the
+    // source to another, and must not do that.
     task.require_lease()?;
     let mut client = Client::connect(&definition.options, connection, session).await?;
 

@@ -119,7 +119,8 @@ async fn acknowledge(
     }
 }
 
-/// Decodes messages into the items of a split. `count` is the offset that the split has reached before them.
+/// Decodes messages into the items of a split, the source's ordered sequence of records. `count` is the
+/// offset that the split has reached before them.
 pub(super) fn decode(decoder: &mut Decoder, messages: Vec<Message>, count: u64, now: Timestamp) -> Vec<Item> {
     let mut items = Vec::with_capacity(messages.len());
     for Message { topic, properties, payload, is_truncated, .. } in messages {
@@ -130,7 +131,8 @@ pub(super) fn decode(decoder: &mut Decoder, messages: Vec<Message>, count: u64, 
             (writes(decoder, &arrival, &payload), Context::Mqtt(arrival))
         };
 
-        // A message may yield both a removal and a write. The removal then gets the offset `within`.
+        // A message may yield both a removal and a write. The removal then gets the offset `within`, which
+        // lies between the previous message's and this one's.
         let previous = items.last().map_or(count, |last: &Item| last.offset.major);
         let within = Offset { major: previous, minor: 1 };
         push_writes(&mut items, writes, within, Offset::new(previous + 1), payload, context);

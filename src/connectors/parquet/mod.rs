@@ -2,9 +2,9 @@
 //!
 //! # Source
 //! Each row is a record, whose offset is its number from 1. Only the columns that the map needs are fetched,
-//! by ranged reads, and a restart skips the row groups before its position.
-//! [`embergrid_row_files::parquet`] lists the types. A row that does not fit the map is a dead
-//! letter; a file that is corrupt or lacks a required column is an error.
+//! by ranged reads, and a restart skips the row groups before its position. [`embergrid_row_files::parquet`]
+//! lists the types. A row that does not fit the map is a *dead letter*, which is stored for a later retry; a
+//! file that is corrupt or lacks a required column is an error.
 //!
 //! A source that merges its files by event time first checks the order of each, and if necessary sorts it
 //! into a temporary file.
@@ -25,8 +25,9 @@
 //! after its successor has.
 //!
 //! Files may be moved or deleted once the cluster has recorded their number, which frees that number again. A
-//! task therefore also checks its node's lease before each file. A task that is paused between that check and
-//! the file's creation is fenced only while the successor's file of that number is there.
+//! task therefore also checks before each file that its node still holds its lease, the time-limited right to
+//! serve. A task that is paused between that check and the file's creation is fenced only while the
+//! successor's file of that number is there.
 
 mod retry;
 mod row;

@@ -25,7 +25,7 @@ struct Rereader<'a> {
     source: &'a SourceDefinition,
     store: Store,
     open: Option<OpenFile>,
-    /// Whether any file so far was written by a sink.
+    /// Whether any file so far was written by a sink, and so is a log of changes that may include deletes.
     has_read_change_log: bool,
 }
 
@@ -84,6 +84,7 @@ impl Rereader<'_> {
             rows.pop_front();
         }
         if rows.is_empty() {
+            // A row's offset is its number, and `seek` goes on after the given offset.
             file.seek(Offset::new(number.saturating_sub(1)));
             if let Some(items) = file.next().await? {
                 rows.extend(items);

@@ -18,7 +18,7 @@ use crate::{
     source::Decoded,
 };
 
-/// Longer values are left out of a dead letter.
+/// Longer values are left out of a dead letter, the stored copy of a row that could not be written.
 const MAX_SHOWN_BYTES: usize = 16 << 10;
 
 /// A mapping, bound to the columns of a file.
@@ -32,7 +32,7 @@ pub(super) struct RowDecoder {
     /// The index of the place of `__op`, the kind of change, in a file that a sink has written.
     op: Option<usize>,
     path: String,
-    /// Stands for the file in the `@id` of its rows.
+    /// Stands for the file in `@id`, the metadata field that identifies each row.
     id: String,
 }
 
@@ -79,7 +79,7 @@ impl RowDecoder {
         self.places.iter().flat_map(Place::fields)
     }
 
-    /// The fields that [`Row::sort_key`] reads.
+    /// The fields that [`Row::sort_key`] reads. `time` is the index of the map's column of event times.
     pub(super) fn sort_fields(&self, time: usize) -> impl Iterator<Item = usize> {
         let inputs = self.mapping.sort_inputs(time).filter_map(|input| self.inputs[input.index].as_ref());
         inputs.flat_map(|(place, _)| self.places[*place].fields())

@@ -1,8 +1,9 @@
 //! Sorts the rows of a Parquet file by event time and key, as `map load` does.
 //!
-//! Rolling features depend on the order of events, so a source that merges by time sorts each file that is
-//! out of order. It is an external merge sort: [`EventSorter`] writes sorted *runs* to temporary files and
-//! merges them. The result is a [`Spill`], a temporary file from which the source then reads the rows.
+//! Rolling features, the aggregates over the earlier events of an entity such as a card, depend on the order
+//! of events. So a source connector that merges its files by time sorts each file that is out of order. It is
+//! an external merge sort: [`EventSorter`] writes sorted *runs* to temporary files and merges them. The
+//! result is a [`Spill`], a temporary file from which the source then reads the rows.
 
 use std::io;
 
@@ -52,7 +53,8 @@ impl Sort {
         })
     }
 
-    /// Whether the file is out of order. Only the columns of key, affinity and time are read.
+    /// Whether the file is out of order. Only the columns of the key, its affinity (the entity) and the time
+    /// are read.
     pub(super) fn is_needed(&self, footer: &Footer, decoder: &RowDecoder) -> Result<bool> {
         let mut reader = footer.select(decoder.sort_fields(self.time))?;
         let mut check = OrderCheck::new(self.order.clone(), self.spans_entities);

@@ -51,7 +51,8 @@ const SPARE_BYTES: u64 = 4 << 30;
 /// file was begun, and it goes on in the same one.
 pub(crate) struct ParquetFile {
     shared: Arc<Shared>,
-    /// The file and its id, for dead letters.
+    /// The file and its id, from which the retry of a dead letter (a row that could not be written) reads the
+    /// row again.
     file: Arc<(Object, String)>,
     /// The offset of the last row that was returned or skipped.
     offset: Offset,
@@ -158,6 +159,7 @@ impl ParquetFile {
     /// Whether the reader holds sorted rows for which the disk has ample space. Opening it again would repeat
     /// the sort.
     pub(crate) fn is_worth_keeping(&self) -> bool {
+        // Only the offsets of sorted rows have a minor part.
         self.offset.minor != 0 && self.shared.scratch.capacity().is_ok_and(|bytes| bytes >= SPARE_BYTES)
     }
 

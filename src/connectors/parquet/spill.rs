@@ -1,4 +1,5 @@
-//! A *spill*: rows of a Parquet file in a temporary file, after they were sorted or read ahead.
+//! A *spill*: rows of a Parquet file in a temporary file. A source connector makes one when it has to sort a
+//! file by event time, or reads ahead so that it can free the file's decoded pages.
 //!
 //! A row has a *number*, its place in the Parquet file from 1, and a *rank*, its place in the reading order
 //! from 0. The spill stores the rows by rank. Each consists of its number and its length, as little-endian
@@ -45,6 +46,8 @@ impl SpillWriter {
         SpillWriter { file: BufWriter::new(scratch.file()), ranks: first..first, hash: None }
     }
 
+    /// Appends a row. Ranks count from 0 and numbers from 1, so a row that has not moved has the number
+    /// `ranks.end` afterwards.
     pub(super) fn push(&mut self, number: u64, packed: &[u8]) -> io::Result<()> {
         self.ranks.end += 1;
         if number != self.ranks.end {
@@ -57,7 +60,8 @@ impl SpillWriter {
     }
 
     pub(super) fn finish(self) -> io::Result<Spill> {
-        // The digest becomes the minor part of offsets, of which the checkpoint of a file keeps 32 bits.
+        // The digest becomes the minor part of the rows' offsets, of which the checkpoint of a file keeps 32
+        // bits. It is at least 1, because 0 stands for the file's own order.
         let digest = self.hash.map_or(0, |hash| (hash >> 32).max(1));
         Ok(Spill { file: BufReader::new(self.file.into_inner()?), next: None, ranks: self.ranks, digest })
     }

@@ -163,6 +163,7 @@ impl Target for Files {
             max_age: self.max_age,
             stores_checkpoint: true,
             commits_empty: false,
+            // A committed file may be moved away later, and then no longer stops a stale task.
             is_fencing_durable: false,
         }
     }

@@ -11,6 +11,10 @@
 //! creates them again, and deleting the source drops them. **A slot keeps WAL while its source is paused or
 //! has failed**; otherwise it is confirmed about a minute after the rows are committed.
 //!
+//! A row of a map is identified by its key and its *affinity*, a value such as the card of a payment, which
+//! chooses its partition of the grid. `@time` and `@id` are metadata of a change that a source can read like
+//! columns.
+//!
 //! - Changes are applied exactly once, in commit order per row and entity. `@time` is the time of the commit.
 //! - A snapshot comes first with `start = "earliest"`, and again whenever the table changes in a way that the
 //!   stream does not carry. For its rows `@time` is the time of the snapshot, and there is no `@id`.

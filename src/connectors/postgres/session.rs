@@ -79,6 +79,8 @@ impl<'a> Server<'a> {
             .dbname(&self.spec.database)
             .user(&self.spec.user)
             .application_name(APPLICATION)
+            // The first probe goes out after 10 s, and four at intervals of 5 s make up the rest of
+            // `SILENCE`.
             .keepalives_idle(SILENCE / 3)
             .keepalives_interval(SILENCE / 6)
             .keepalives_retries(4)

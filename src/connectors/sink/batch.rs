@@ -1,5 +1,5 @@
-//! Collects the notices of a sink's subscription into batches, each of which is one write to the target, and
-//! estimates from them whether the sink has a backlog.
+//! Collects the *notices* (messages) of a sink's subscription to a map into batches, each of which is one
+//! write to the external target, and estimates from them whether the sink has a backlog.
 //!
 //! The subscription has credit-based flow control: each event costs credits, and a partition may spend at
 //! most a *window* of them before the sink has read on.
@@ -22,8 +22,8 @@ pub(super) const QUIET_US: u64 = 1_000_000;
 #[derive(Default)]
 pub(super) struct Batch {
     pub(super) items: Vec<Item>,
-    /// The changes for which the sink's `where` could not be evaluated. They become dead letters, and do not
-    /// count in `items`, `rows` or `bytes`.
+    /// The changes for which the sink's `where` could not be evaluated. They are set aside as dead letters,
+    /// and do not count in `items`, `rows` or `bytes`.
     pub(super) failed: Vec<Rejected>,
     failed_bytes: usize,
     pub(super) rows: u64,

@@ -18,8 +18,9 @@ use super::{Change, Rejected};
 pub(super) fn dead_letter(map: &Map, Rejected { change, error }: &Rejected) -> DeadLetter {
     let Change { row, version, partition, position, .. } = change;
 
-    // The id needs both the key and the position in the log: one entry may change many rows, and a late score
-    // changes a row without raising its version. The row of a snapshot has no position.
+    // The id needs both the key and the position in the log: one entry of the log may change many rows, and a
+    // model's score that is stored late changes a row without raising its version. The row of a snapshot has
+    // no position.
     let place = match position {
         Some(position) => position.to_string(),
         None => version.0.to_string(),
@@ -47,6 +48,8 @@ pub(super) struct Refused {
 
 impl Refused {
     fn of(Change { row, .. }: &Change) -> Self {
+        // The letter is itself a row, and has other columns too, so only a part of its size can go to the
+        // copy.
         Refused { key: row.key().to_vec(), row: (row.size() <= MAX_ROW_BYTES / 2).then(|| row.clone()) }
     }
 }

@@ -18,8 +18,9 @@
 //!   the catalog has lost data, and the sink fails. `resume --skip` goes on from the catalog's checkpoint.
 //! - **Dead letters.** A change that the target refuses for good, or on which `where` fails, is stored in
 //!   `NAME-dead` before the commit that passes it.
-//! - **Fencing.** A task fences its predecessors and then reads the checkpoint, but only while its node holds
-//!   its lease.
+//! - **Fencing.** A task fences its predecessors, so that they can no longer commit, and then reads the
+//!   checkpoint. It does so only while its node holds its lease, without which the sink may have moved to
+//!   another node.
 //! - **Lag** is the time since the sink last had every change committed, less the target's `max_age`. It
 //!   grows while the target is down, and while a partition cannot be read.
 
@@ -69,7 +70,7 @@ pub(crate) async fn run(grid: &Grid, definition: SinkDefinition, status: &Arc<Ta
     resume(grid, &definition, status, behind_since_us).await
 }
 
-/// Stores the present position of the map as the start of the sink.
+/// Stores the present position of the map in the catalog, as the start of a sink that wants no snapshot.
 async fn find_start(grid: &Grid, sink: &Sink) -> Result<()> {
     // A subscription to no kind of event, and without a snapshot, yields only positions.
     let mut subscription = grid.subscribe(&sink.spec.map, None, EventKinds::from_iter([]), None, false)?;
@@ -143,7 +144,8 @@ fn commit_policy(Policy { max_bytes, max_age, commits_empty, .. }: Policy) -> Co
     }
 }
 
-/// Subscribes to the kinds of changes that the sink writes: from `token` on, or else with a snapshot.
+/// Subscribes to the kinds of changes that the sink writes. It resumes at `token`, or without one begins with
+/// a snapshot of the present rows.
 fn subscribe(
     grid: &Grid,
     Sink { connector, spec, .. }: &Sink,

@@ -28,7 +28,7 @@ const SETTLE_US: u64 = 2_000_000;
 const POLL: Duration = Duration::from_millis(20);
 const KEYS_PER_CALL: usize = 512;
 
-/// Answers the requests of other nodes from now on.
+/// Registers the handler with which this node answers the [`FindKeys`] requests of sinks on other nodes.
 pub(crate) fn serve(grid: &Grid, net: &Net) {
     gather::serve::<FindKeys>(grid, net);
 }
@@ -57,6 +57,7 @@ impl Arbiter {
         let mut contests = Contests::among(stored)?;
 
         let began_us = grid.mono_us();
+        // While the map has several keys of a group, a move may be under way, so ask again until it is over.
         loop {
             let present = find(grid, map, &contests.open.concat()).await?;
             contests.decide(&present);

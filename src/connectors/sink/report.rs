@@ -44,7 +44,8 @@ fn interval(policy: Policy) -> Duration {
     match policy {
         // The catalog has the only copy, so this bounds the changes that repeat after a failure.
         Policy { stores_checkpoint: false, .. } => Duration::from_secs(1),
-        // Each commit is a file, and the next task searches on from the last one reported.
+        // This target writes a file for each commit. The next task searches for the newest file from the last
+        // reported checkpoint on, so each one is reported at once.
         Policy { commits_empty: false, .. } => Duration::ZERO,
         Policy { .. } => Duration::from_secs(10),
     }

@@ -94,7 +94,8 @@ pub(super) struct Resend {
 }
 
 impl Resend {
-    /// Reads the present rows of a page.
+    /// Reads the present rows of a page, and chooses what to send for each. `rivals` says which rows of the
+    /// map, if any, share one key in the target.
     pub(super) async fn begin(
         grid: &Grid,
         sink: &SinkDefinition,
@@ -166,7 +167,7 @@ impl Resend {
     /// refuses that change, it gets a letter of its own.
     pub(super) fn follow(&mut self, batch: &Batch) {
         for item in &batch.items {
-            // Every other item belongs to a snapshot.
+            // An item without a position in the log belongs to a snapshot.
             let Item::Change(Change { row, position: Some(position), .. }) = item else {
                 self.is_overrun = true;
                 return;
@@ -212,6 +213,8 @@ impl Resend {
     }
 }
 
+/// The outcome of a row that is held back because it might overwrite a later row with the same key in the
+/// target.
 fn held_for_rival(name: &str) -> Outcome {
     let hint = format!("`embergrid connector retry {name} --force` overwrites it");
     Outcome::Held(

@@ -35,8 +35,8 @@ pub(crate) trait Target: Send {
     }
 
     /// The keys of the stored rows that the upserts among `items` would overwrite, and that have another
-    /// affinity. None unless the target identifies rows by the map's key alone, and can tell their
-    /// affinities.
+    /// *affinity*, the part of a key that chooses its partition. `None` unless the target identifies rows by
+    /// the map's key alone, and can tell their affinities.
     fn stored_rivals<'a>(&'a mut self, _items: &'a [Item]) -> BoxFuture<'a, Fallible<Option<Vec<Key>>>> {
         Box::pin(async { Ok(None) })
     }
@@ -60,8 +60,8 @@ pub(crate) trait Target: Send {
 
     /// Commits what was written together with `next`, or neither. `expected` is the checkpoint that the
     /// target must have, as it was read or last committed; if it has another, the error is transient.
-    /// `next.sequence` is above that of `expected`, and of `reported`: by one, unless the target has lost
-    /// checkpoints.
+    /// `next.sequence` is above that of `expected`, and above that of the catalog's copy. The step is one,
+    /// unless the target has lost checkpoints.
     fn commit<'a>(
         &'a mut self,
         expected: Option<&'a Checkpoint>,
@@ -92,8 +92,9 @@ pub(crate) struct Policy {
     /// Whether the target can commit a checkpoint without rows. If not, an idle sink stores its later
     /// position in the catalog, under the sequence number of the last commit.
     pub(crate) commits_empty: bool,
-    /// Whether a stale task stays fenced. Files fence it only until someone moves them away, so the task
-    /// checks its assignment before each commit.
+    /// Whether a stale task stays fenced. In a directory, the successor's files fence it only until someone
+    /// moves them away, so there the task checks before each commit that the sink is still assigned to its
+    /// node.
     pub(crate) is_fencing_durable: bool,
 }
 

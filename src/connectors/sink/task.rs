@@ -4,6 +4,10 @@
 //! and reads the next batch. The [`SinkWriter`], a state machine without I/O, decides when to commit and with
 //! which checkpoint. This file performs the I/O, and keeps the sink's status up to date: its lag, its errors
 //! and its warnings.
+//!
+//! The subscription delivers *notices*, and its *token* is its position in every partition. A *checkpoint* is
+//! a committed token, from which the next task resumes. A *dead letter* is a change that was given up, and is
+//! stored for a retry.
 
 use std::ops::ControlFlow;
 
@@ -46,7 +50,8 @@ pub(super) struct Task<'a> {
     pub(super) subscription: Subscription,
     pub(super) backlog: Backlog,
     pub(super) writer: SinkWriter,
-    /// Keeps the old version of a row whose affinity has changed from overwriting the new one.
+    /// Keeps the old version of a row from overwriting the new one after a change of its affinity, the part
+    /// of its key that chooses its partition.
     pub(super) arbiter: Arbiter,
     pub(super) dead_letters: DeadLetters,
     /// The latest checkpoint, which is reported to the catalog in the background.
@@ -62,7 +67,8 @@ impl Task<'_> {
             batch.items.push(Item::SnapshotBegin(partition));
         }
 
-        // After a failed write or commit, the first rows do not wait for `max_age` again.
+        // After a failed write or commit, the first rows are committed at once. They have already waited for
+        // the target's `max_age` in the attempt that failed.
         let mut is_overdue = self.status.observed().stall.is_some();
         let mut resend: Option<Resend> = None;
         loop {
@@ -77,6 +83,8 @@ impl Task<'_> {
             self.write(batch).await?;
             resend = self.resend(resend, is_drained).await?;
 
+            // A purge deletes the old log at the end of a grace period, so the checkpoint must pass it by
+            // then.
             self.writer.follow_purge(self.grid.running_purge_grace_us());
             if is_urgent || self.writer.commit_due_us() <= self.grid.mono_us() {
                 self.commit().await?;

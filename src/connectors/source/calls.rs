@@ -1,5 +1,5 @@
-//! The two calls from a source to the primaries of partitions, with both their sending and their answering
-//! side.
+//! The two calls from a source connector, which reads an external system into a map, to the primaries of
+//! partitions, with both their sending and their answering side.
 //!
 //! One call reads the *watermarks* of a split (a file, a topic partition): the last offset that each
 //! partition has applied, after which the source resumes. The other delivers batches of records.
@@ -98,7 +98,7 @@ pub(super) async fn ingest(
         }
         Ok(_) => Error::unavailable("the reply of another node does not match the request"),
         // Every failure of the call becomes `unavailable`, so that it is retried. With its own class, it
-        // could pass for the refusal of a record, which would become a dead letter.
+        // could pass for the refusal of a record, which would then be given up as a dead letter.
         Err(error) => Error { hint: error.hint, ..Error::unavailable(error.message) },
     };
     partitions.into_iter().map(|partition| (partition, Err(error.clone()))).collect()

@@ -47,7 +47,7 @@ pub(crate) enum Context {
         operation: Operation,
         columns: Headers,
         time: Option<Timestamp>,
-        /// None for the row of a snapshot.
+        /// None for a row of a snapshot, the reading of a whole table.
         offset: Option<Offset>,
     },
 }
@@ -58,7 +58,8 @@ pub(crate) struct Arrival {
     pub(crate) topic: Bytes,
     pub(crate) properties: Headers,
     pub(crate) time: Timestamp,
-    /// `@id`. It is random, because a message has nothing that would identify its redelivery.
+    /// The metadata field `@id`. It is random, because a message has nothing that would identify its
+    /// redelivery.
     pub(crate) id: [u64; 2],
 }
 

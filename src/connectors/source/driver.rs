@@ -5,6 +5,9 @@
 //! records into it. [`Driver::run`] does the I/O: it sends the batches to the nodes of their primaries, and
 //! hands the replies back.
 //!
+//! Each partition stores a *watermark* for each split, the last offset that it has applied, and the source
+//! resumes from the least one.
+//!
 //! A record that cannot be decoded, or that its partition refuses, becomes a *dead letter*, a row in a map of
 //! its own. The driver stores those too. Writers wait while too many bytes of records or letters are
 //! uncommitted, which is the source's backpressure.
@@ -55,6 +58,7 @@ type Replies = Vec<(PartitionId, Result<BatchReply>)>;
 /// The state that the writers of a source's splits share with the task that sends their records.
 pub(super) struct Driver {
     pub(super) source: Arc<Source>,
+    /// Tracks which of the mapped fields have appeared in records.
     pub(super) watch: Arc<FieldWatch>,
     pub(super) grid: Grid,
     pub(super) state: Mutex<State>,
@@ -63,8 +67,9 @@ pub(super) struct Driver {
     /// Wakes the writers when records or letters are committed.
     pub(super) committed: Notify,
     pub(super) status: Arc<TaskStatus>,
-    /// Whether the status samples the splits in which each entity appears. That matters if splits are read
-    /// side by side, without a merge, into a map whose events have an order.
+    /// Whether the status samples the splits in which each entity (such as a card) appears. If splits are
+    /// read side by side without a merge, the events of an entity that is in several of them may arrive out
+    /// of order.
     pub(super) samples_entities: bool,
     pub(super) map: Arc<MapView>,
     dead_letters: DeadLetters,
@@ -83,8 +88,8 @@ pub(super) struct State {
     /// The bytes of the letters that are not committed.
     letter_bytes: usize,
     /// Set once the map of dead letters is full. The source then takes no further record. It fails only when
-    /// the partitions' watermarks (their applied offsets) have passed the records that it has taken.
-    /// Otherwise it would meet the same ones after every resume.
+    /// the watermarks have passed the records that it has taken. Otherwise it would meet the same ones after
+    /// every resume.
     failure: Option<Error>,
 }
 
@@ -249,7 +254,7 @@ impl Driver {
         round
     }
 
-    /// Whether another source of the map lists a column in its `set`.
+    /// Whether another source of the map lists a column in its `set`, the columns that it updates.
     fn is_set_by_another(&self, column: usize) -> bool {
         let catalog = self.grid.catalog();
         let map = &self.map.map;
@@ -308,7 +313,8 @@ impl Driver {
                     let split = refused.record.split;
                     let offset = refused.record.offset;
                     let id = DeadLetter::id_of_refused(split, offset, partition, self.grid.partition_count());
-                    // Dead letters can be read without a grant on the source's map, so the error is redacted.
+                    // Dead letters can be read without permission to read the source's map, so the error is
+                    // redacted.
                     let error = redact_error(refused.error.clone());
                     let original =
                         Original { record: self.shown(&refused), context: refused.payload.context };

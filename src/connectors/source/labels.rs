@@ -1,4 +1,5 @@
-//! Tells the catalog which labels a source maps from columns of its upstream table.
+//! Tells the catalog, the cluster's replicated metadata, which labels a source connector maps from columns of
+//! its upstream table.
 //!
 //! A *label* is a column whose value becomes known after the row was scored, such as `is_fraud`. A label that
 //! a source maps belongs to it: the label follows the table, and no other writer may change it (protocol rule
@@ -40,7 +41,7 @@ impl Driver {
     /// only the records show which columns the table has.
     ///
     /// It retries until it succeeds, because a partition that does not know a label as the source's would
-    /// ignore a record that takes the label back.
+    /// ignore a record that revokes the label, such as the delete of a chargeback.
     pub(super) async fn report_seen_labels(&self) {
         let map = &self.map.map;
         let Some(schema) = map.schema() else { return };

@@ -1,9 +1,10 @@
 //! The handle through which a source passes on the records of several splits, merged by event time.
 //!
-//! A *split* is an ordered sequence of records, such as a file or a Kafka partition. Rolling features depend
-//! on the order of events, so no split may run ahead of the others. The state machine [`Merge`] holds the
-//! records and decides when each may pass. [`MergeWriter`] gives it the sort keys, and queues the records
-//! that pass for their partitions.
+//! A *split* is an ordered sequence of records, such as a file or a Kafka partition. Rolling features, the
+//! aggregates over earlier events, depend on the order of events, so no split may run ahead of the others.
+//! The state machine [`Merge`] holds the records and decides when each may pass. For that it needs the
+//! [`Tail`] of each split: whether it has further records, or may get some. [`MergeWriter`] gives it the sort
+//! keys, and queues the records that pass for their partitions.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -123,7 +124,7 @@ impl MergeWriter {
         self.merge.set_tail(id, tail);
     }
 
-    /// Holds back the events after a key. See [`Merge::set_horizon`].
+    /// Holds back the events after the sort key `horizon`. See [`Merge::set_horizon`].
     pub(crate) fn set_horizon(&mut self, horizon: Option<SortKey>) {
         self.merge.set_horizon(horizon);
     }

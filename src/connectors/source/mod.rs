@@ -87,6 +87,7 @@ pub(crate) async fn run(
     };
     let rate = source.spec.max_rate.map(|rate| RateLimit::new(f64::from(rate) * share));
 
+    // The record of which fields have appeared belongs to the status, and so outlives this attempt.
     status.update(|observed| definition.watch = observed.watch.clone());
     let letters = DeadLetters::new(grid, &source.connector, status);
     let driver = Arc::new(Driver::new(grid, &definition, rate, letters, status));
@@ -156,8 +157,8 @@ impl SourceTask {
         Ok(())
     }
 
-    /// Reports that no snapshot of the upstream table is due for the columns that this attempt knows. The
-    /// map's backfills wait for this.
+    /// Reports that the upstream table need not be read in full (again) for the columns that this attempt
+    /// knows. The map's backfills, the jobs that compute features from stored rows, wait for this.
     #[cfg(feature = "postgres")]
     pub(crate) async fn report_filled(&self) -> Result<()> {
         let columns = self.definition.map.map.written_columns();
@@ -168,7 +169,8 @@ impl SourceTask {
         self.grid.propose(Command::Connector(ConnectorCommand::Filled(task, columns))).await.map(drop)
     }
 
-    /// Makes the source the owner of these labels, for which its table has columns, and of no others.
+    /// Makes the source the only writer of these labels (columns that become known after a row was scored),
+    /// for which its table has columns, and of no others.
     #[cfg(feature = "postgres")]
     pub(crate) async fn report_labels(&self, labels: std::collections::BTreeSet<String>) -> Result<()> {
         self.driver.report_labels(labels).await
@@ -204,8 +206,8 @@ impl SourceTask {
         MergeWriter::new(&self.driver, idle_wait_ms * 1_000)
     }
 
-    /// Fails unless this node holds its lease. Call it before a step that would displace the task of a
-    /// successor.
+    /// Fails unless this node holds its lease, the time-limited right to serve. Call it before a step that
+    /// would displace the task of a successor.
     pub(crate) fn require_lease(&self) -> Result<()> {
         crate::supervisor::require_lease(&self.grid)
     }
@@ -220,7 +222,7 @@ impl SourceTask {
         self.grid.mono_us()
     }
 
-    /// Whether the map has had an erasure.
+    /// Whether an erasure, the job that removes all data of some entities, has ever run on the map.
     #[cfg(feature = "postgres")]
     pub(crate) fn has_erasures(&self) -> bool {
         self.grid.catalog().map_by_id(self.definition.map.map.id).is_some_and(|map| map.erasures > 0)

@@ -1,4 +1,5 @@
-//! The rate limit of a source, its setting `max_rate` in records per second.
+//! The rate limit of a source connector, which reads an external system into a map: its setting `max_rate`,
+//! in records per second.
 
 /// The credit that an idle source may save up, in microseconds.
 const BURST_US: f64 = 100_000.0;

@@ -1,4 +1,5 @@
-//! Retries the dead letters of a source: the records that it could not decode or write.
+//! Retries the dead letters of a source connector: the records that it could not decode or write, and has
+//! stored as rows of a separate map.
 //!
 //! Each letter is decoded again by the source's present spec. Meanwhile, later records have overtaken it, so
 //! simply writing it could undo a newer write or bring back a removed row. A retry is therefore a
@@ -44,7 +45,7 @@ const LANES: u16 = 12;
 /// The time for which a write is attempted, in microseconds. It outlasts a failover.
 const ATTEMPTS_US: u64 = 10_000_000;
 
-/// The part of an adapter that decodes its letters.
+/// The part of an adapter, the code for one kind of external system, that decodes its letters.
 pub(crate) trait RetryDecoder: Send {
     /// Decodes a record into its writes. An error in the record itself is returned inside the [`Writes`]. An
     /// outer error ends the whole retry.
@@ -153,8 +154,9 @@ impl<'a> SourceRetry<'a> {
             }
         }
 
-        // The windows of other entities span partitions, and so does a change of a key, which gives a removal
-        // and a put. In both cases only a single lane keeps the order.
+        // The order matters across partitions if the map aggregates events by further entities, such as the
+        // merchant, or if a change of a key gives a removal and a put. In both cases only a single lane keeps
+        // it.
         let is_serial = self.source.map.map.enrichment.windows().next().is_some()
             || decoded.values().any(|(_, records)| records.len() > 1);
         let mut records = decoded.values().flat_map(|(_, records)| records);
@@ -236,12 +238,15 @@ impl<'a> SourceRetry<'a> {
                 Err(error) => return Ok(Outcome::Failed(error)),
             };
         }
+        // The row already shows the record's effect.
         if stored.as_ref().is_some_and(|row| has_values_of(map, &record.op, row)) {
             return Ok(Outcome::Sent);
         }
 
         let before = own_writes.row_before(&record.key, place, stored.as_ref());
         let retry = Retry {
+            // A postmark records the map's erasures and expiry at one time. The letter's is compared with the
+            // present one.
             stored: letter.envelope.postmark,
             now: self.letters.postmark()?,
             is_current: self.is_current,
@@ -257,7 +262,7 @@ impl<'a> SourceRetry<'a> {
         let expected = stored.as_ref().map(Record::row_version);
         let outcome = match self.write(place, record.clone(), expected).await {
             Ok(outcome) => outcome,
-            // Dead letters can be read without a grant on the source's map, so the error is redacted.
+            // Dead letters can be read without permission to read the source's map, so the error is redacted.
             Err(error) if is_refusal(&error) => return Ok(Outcome::Failed(redact_error(error))),
             Err(error) => return Err(error),
         };

@@ -76,8 +76,8 @@ pub(crate) fn push_writes(
 }
 
 /// Writes the records of one split to their partitions. No method fails: if the source has to start again,
-/// the adapter's future is dropped. Keep the writer until its split is closed, so that the watermarks catch
-/// up.
+/// the caller's future is dropped instead. Keep the writer until its split is closed, so that the watermarks
+/// catch up.
 pub(crate) struct SplitWriter {
     driver: Arc<Driver>,
     id: SplitId,
@@ -93,8 +93,8 @@ impl SplitWriter {
         SplitWriter { driver: driver.clone(), id, start: state.reader.open(id, watermarks), furthest }
     }
 
-    /// The least watermark: the records after it are wanted. It is the start of the split, or an offset that
-    /// a writer was given.
+    /// The least watermark, after which reading has to resume. It is the start of the split, or an offset
+    /// that was passed to an earlier writer.
     pub(crate) fn start(&self) -> Offset {
         self.start
     }
@@ -124,7 +124,8 @@ impl Driver {
     /// [`SplitWriter::send`] for the records of any open splits.
     pub(super) async fn send(&self, mut items: impl ExactSizeIterator<Item = (SplitId, Item)>) {
         let grid = &self.grid;
-        // The partitions must know which labels belong to the source before they get records with them.
+        // A source may own labels, the columns that become known after a row was scored. The partitions must
+        // know which before they get records with them.
         self.report_seen_labels().await;
 
         while items.len() > 0 {

@@ -1,8 +1,9 @@
 //! Admission control for changes of the catalog: all bindings must still compile afterwards.
 //!
-//! The catalog stores bindings, but cannot compile them. Without a further check it would accept a schema
-//! that lacks a column which a model reads, and the nodes could then not score that map. So [`admit`] applies
-//! each command to a copy of the catalog before it is proposed, and compiles the bindings of the copy.
+//! A *binding* tells the grid to score the rows of a map with a model. The catalog, the cluster's metadata,
+//! stores bindings, but cannot compile them. Without a further check it would accept a schema that lacks a
+//! column which a model reads, and the nodes could then not score that map. So [`admit`] applies each command
+//! to a copy of the catalog before it is proposed, and compiles the bindings of the copy.
 //!
 //! A binding has a *stable* revision, and may have a *candidate* that is tried beside it. Both must compile.
 
@@ -77,8 +78,8 @@ fn must_not_mix_vectors(command: &Command) -> bool {
     }
 }
 
-/// Whether a command is refused if it adds a revision to a log that has reached its size limit. A rollback
-/// adds one too, but is exempt: it is urgent, and cannot be repeated.
+/// Whether a command is refused if it adds a revision to a binding whose log of revisions has reached its
+/// size limit. A rollback adds one too, but is exempt: it is urgent, and cannot be repeated.
 fn needs_space_in_revision_log(command: &Command) -> bool {
     match command {
         Command::Apply(set) => !set.force,

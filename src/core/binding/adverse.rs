@@ -1,4 +1,4 @@
-//! Infers whether the reasons of a binding explain high or low scores.
+//! Infers whether the reasons of a binding (a model and rules attached to a map) explain high or low scores.
 //!
 //! Reasons name the features that have moved a score towards its *adverse* end: up for a risk, down for a
 //! credit score. If the binding does not say which end that is, it follows from the rows that get reasons.
@@ -21,7 +21,7 @@ const APPROVALS: [&str; 10] =
 pub(super) struct Selection<'a> {
     pub(super) map: &'a Map,
     pub(super) schema: &'a Schema,
-    /// The condition that selects the rows.
+    /// The condition that selects the rows: `when` in the binding's `[reasons]`.
     pub(super) when: &'a Predicate,
     /// The column of the score.
     pub(super) score: usize,
@@ -92,6 +92,7 @@ impl Selection<'_> {
             let Ok(condition) = Predicate::parse(&rule.when, &self.map.scope()) else { continue };
             branches.push(branch(&rule.name, &rule.then, condition.trend(self.score)));
 
+            // No values are given here, so this is true only for a condition that holds for every row.
             let is_always_true = condition.given(&[], &steps) == Some(true);
             if is_always_true {
                 return branches;

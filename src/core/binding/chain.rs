@@ -1,5 +1,5 @@
-//! Chained models: a *later* binding reads the score of an *earlier* one as a feature, as when a classifier
-//! reads an embedding.
+//! Chained models. A *binding* scores the rows of a map with a model. In a chain, a *later* binding reads the
+//! score of an *earlier* one as a feature, as when a classifier reads an embedding.
 //!
 //! The bindings of a map thus form a graph, which must have no cycle. A write requests its scores in
 //! *stages*: first those of the bindings that read no score, then those that read only these, and so on

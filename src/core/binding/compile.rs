@@ -1,5 +1,5 @@
-//! Compiles a binding: checks it against the schema of its map and the signature of its model, and resolves
-//! all names to positions.
+//! Compiles a binding, which ties a model to a map: checks it against the schema of the map and the signature
+//! of the model, and resolves all names to positions.
 //!
 //! A model has *inputs*, which are tensors. Each input consists of named *features*, and each feature fills
 //! one element of the tensor's row, or several if it is a vector. The compiler finds the column or the
@@ -110,8 +110,8 @@ fn sequence_columns(map: &Map, schema: &Schema) -> Vec<usize> {
     sequences.filter_map(|feature| schema.column(&feature.name)).collect()
 }
 
-/// Refuses a binding that would reject a write with a late score after the map's windows have already counted
-/// it.
+/// Refuses a binding that rejects writes whose score is late, if its map has rolling features (aggregates
+/// over a window of earlier rows). The windows count a row before it is scored, so it has to be stored.
 fn check_on_deadline(spec: &BindingSpec, map: &Map) -> Result<()> {
     let has_windows = map.features().next().is_some();
     let rejects_late_writes = spec.mode == Mode::Sync && spec.on_deadline != OnDeadline::StoreUnscored;
@@ -142,7 +142,7 @@ fn check_inputs(inputs: &[InputPlan], map: &Map, schema: &Schema) -> Result<()> 
 /// later, so a model would see it only in training. A retired column is one that the grid used to compute,
 /// and is null in all new rows.
 ///
-/// `active` is [`Map::active_columns`].
+/// `active` is [`Map::active_columns`]: the names of the columns that the grid still computes.
 pub(super) fn check_readable(
     map: &Map,
     schema: &Schema,

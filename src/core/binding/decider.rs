@@ -1,4 +1,5 @@
-//! The rules of a binding, compiled: they turn a row and its scores into a decision such as `decline`.
+//! The rules of a binding, compiled. A *binding* attaches a model, rules or both to a map. Its rules turn a
+//! row and the row's scores into a decision such as `decline`.
 //!
 //! The rules are a decision list. The first one whose condition is true gives the outcome, and `otherwise`
 //! gives it if none is. The primary evaluates them once, when it completes the row of a write (protocol rule
@@ -42,8 +43,8 @@ pub struct Decider {
     pub decisions: Vec<Decision>,
     /// The columns that the rules read, without scores, in ascending order.
     pub inputs: Vec<usize>,
-    /// The score columns that the rules read, in ascending order. The deciders of a map's view also have [the
-    /// scores from which these are computed](Self::with_earlier_scores).
+    /// The score columns that the rules read, in ascending order. The deciders that serve writes also have
+    /// [the scores from which these are computed](Self::with_earlier_scores).
     pub scores: Vec<usize>,
     /// The columns that only other revisions of the rules read, each with the first and the last of these
     /// revisions. Stored rows may have been decided by them.
@@ -99,6 +100,8 @@ impl Decider {
     pub fn decide(&self, row: RowRef<'_>, key: KeyRef<'_>) -> usize {
         let steps = StepBudget::for_row();
         let rows = [BatchRow::new(row, key, &steps)];
+        // The machine evaluates a batch with one lane for each row. Here it has one lane, and runs the
+        // program from its entry point 0.
         let mut machine = Machine::<1>::new(&self.program, &rows);
         let index = machine.run(0, LaneMask::all(1));
         machine.scalar(index, 0).as_i64().expect("every exit of the rules sets an index") as usize
@@ -107,6 +110,7 @@ impl Decider {
     /// The columns in which a missing value can have led to the decision with this index: those of the rule
     /// that has fallen back, and those of the evaluated rules that call `MISSING`.
     pub fn causes(&self, decision: usize) -> impl Iterator<Item = usize> {
+        // Each rule has two decisions: its match, and its fallback.
         let deciding_rule = decision / 2;
         let evaluated = self.conditions.iter().enumerate().take(deciding_rule + 1);
         evaluated

@@ -1,5 +1,8 @@
 //! Validates a draft of a binding's rules for an editor, without changing the catalog.
 //!
+//! A *binding* attaches a model and decision rules to a map. Its *stable* revision serves the writes, and a
+//! draft would become a *candidate*, a revision that is tried beside it.
+//!
 //! Applying a binding stops at the first error, while an editor wants to show the error of each rule. So the
 //! draft is first checked as a whole, and if that fails, one rule at a time.
 

@@ -1,5 +1,5 @@
-//! The parts of an explanation that depend on the binding: the choice of the score, and the view of a row by
-//! feature.
+//! The parts of an explanation that depend on the binding, which ties a model to the columns of a map: the
+//! choice of the score, and the view of a row by feature.
 //!
 //! An explanation splits one score into a contribution (a Shapley value) for each feature. The engine
 //! computes these, but knows only the elements of the model's input tensors. The methods here translate
@@ -161,6 +161,7 @@ impl OutputPlan {
             None => only_score(&default_scores(model))?,
         };
         let location = quantity.locate(model)?;
+        // Without a binding the score is not stored, so the column 0 is a placeholder.
         Ok(OutputPlan { kind: Kind::F64, ..OutputPlan::at(0, location, model) })
     }
 
@@ -181,8 +182,8 @@ impl OutputPlan {
     }
 }
 
-/// The first scores of a model version that can be explained, with their names. Of two classes, the negative
-/// one is left out.
+/// The scores of a model version that can be explained, with their names: at most [`MAX_SUGGESTED`]. Of two
+/// classes, the negative one is left out.
 fn default_scores(model: &ModelVersion) -> Vec<(String, Quantity)> {
     let continuous = model.outputs.iter().filter(|output| output.is_continuous());
     let scores = continuous.flat_map(|output| {

@@ -1,4 +1,5 @@
-//! The former definitions of a binding, whose scores rows may still have.
+//! The former definitions of a binding (which scores the rows of a map with a model), whose scores rows may
+//! still have.
 //!
 //! A stored score names the id of the binding that computed it. A change that alters the meaning of the
 //! scores, such as other outputs or another expression for a feature, gives the binding a new id. Rows are
@@ -70,8 +71,8 @@ impl Compiled {
 
     /// Whether both bindings count the same stored scores as their own, and know the same inputs of them.
     ///
-    /// Comparing revisions cannot tell this. When a candidate begins to serve rows as a canary, the stable
-    /// revision adopts its scores, and keeps its number.
+    /// Comparing revision numbers cannot tell this. When a new revision begins to serve a part of the rows on
+    /// trial (a canary), the stable revision counts its scores as its own too, but keeps its number.
     pub(crate) fn owns_like(&self, other: &Compiled) -> bool {
         self.former == other.former && self.reads == other.reads
     }

@@ -1,5 +1,5 @@
-//! Feature extraction: turns packed rows into the input matrices of a model. It is on the path of every
-//! scored write.
+//! Feature extraction: turns packed rows into the input matrices of a model, as planned in a [`Compiled`]
+//! binding, which ties that model to the columns of a map. It is on the path of every scored write.
 //!
 //! The rows are processed in *chunks* of up to [`MAX_LANES`], and the index of a row in its chunk is its
 //! *lane*. A chunk is filled one feature at a time, not one row at a time, so that the branches on a
@@ -25,8 +25,8 @@ use super::{
     compiled::{Computation, FeaturePlan, InputPlan},
 };
 
-/// The fewest rows that are processed as one chunk. Fewer rows run one by one, because a machine with a
-/// single lane takes less time for each instruction.
+/// The fewest rows that are processed as one chunk. Fewer rows run one by one, because a [`Machine`], the
+/// interpreter of expressions, takes less time for each instruction if it has a single lane.
 const MIN_VECTOR_ROWS: usize = 3;
 
 impl Compiled {
@@ -392,8 +392,8 @@ impl<const LANES: usize> Input<'_, '_, LANES> {
     /// passes if the input takes nulls.
     #[cold]
     fn nan_in_vector_error(&self, feature: &FeaturePlan) -> Option<Error> {
-        // A plan without a binding does not know where its rows come from, so any vector may be a copy of a
-        // sequence.
+        // A model that is run without a binding, as by `predict` in a query, may get its rows from anywhere,
+        // so any vector may be a copy of a sequence.
         let may_be_sequence = !self.binding.is_bound()
             || feature.source.columns().iter().any(|column| self.binding.sequences.contains(column));
         if !may_be_sequence {

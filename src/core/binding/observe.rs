@@ -1,4 +1,5 @@
-//! Converts the features and scores of a row into the numbers and categories that drift monitoring counts.
+//! Converts the features and scores of a row into the numbers and categories that drift monitoring counts, to
+//! compare them with a model's reference data.
 //!
 //! The features are read from the row, before nulls are replaced and categories encoded. The model's input
 //! would hide too much: there an unseen category may look like null, and a row that the model refuses does

@@ -1,4 +1,5 @@
-//! Resolves the `[outputs]` of a binding in one version of its model.
+//! Resolves the `[outputs]` of a binding, which say what a model writes to each score column of a map, in one
+//! version of that model.
 //!
 //! The binding records a [`Quantity`] for each score column: its meaning, such as the probability of the
 //! class `fraud`. The position of that value among the outputs may differ between versions of the model. This

@@ -1,4 +1,5 @@
-//! The read set of a binding: the columns that its stored scores depend on.
+//! The read set of a binding, which scores the rows of a map with a model: the columns that its stored scores
+//! depend on.
 //!
 //! A write keeps a row's score unless it changes one of these columns (protocol rule 57). A score outlives
 //! the model version that computed it, and versions may have different features. So the set records, for each

@@ -1,5 +1,5 @@
-//! The `[reasons]` of a binding, compiled: which rows are explained, and how contributions become reason
-//! codes.
+//! The `[reasons]` of a binding (which ties a model to a map), compiled: which rows are explained, and how
+//! contributions become reason codes.
 //!
 //! When a score is stored, the condition `when` decides whether its row gets reasons. The node explains such
 //! a row after the write, which gives a contribution (a Shapley value) for each feature. The *reasons* are

@@ -1,5 +1,5 @@
-//! Finds the changes of the catalog after which a binding can no longer be rolled back to its previous
-//! revision.
+//! Finds the changes of the catalog after which a binding, which ties a model and rules to a map, can no
+//! longer be rolled back to its previous revision.
 //!
 //! For example, a new schema may drop a rolling feature that only the previous revision reads. Everything
 //! that serves writes still compiles, and the loss would show only when a rollback is needed. So the rollback
@@ -72,7 +72,7 @@ pub fn rollbacks_lost_by_deletion(catalog: &Catalog, name: &str) -> Result<Vec<S
         ));
     }
 
-    // The cause is left out: it may quote a rule, and seeing rules needs the grant `read`.
+    // The cause is left out: it may quote a rule, and a user needs the permission `read` to see rules.
     for lost in lost_rollbacks(catalog, &after) {
         sentences.push(format!(
             "`{}` can no longer be rolled back to revision {}",

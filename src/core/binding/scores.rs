@@ -6,7 +6,7 @@ use std::sync::Arc;
 use embergrid_base::row::{Scalar, VectorRef};
 use smallvec::SmallVec;
 
-/// The scores of one row under one binding.
+/// The scores that the model of one binding has given one row: a value for each column that it fills.
 pub type Scores = SmallVec<[Score; 2]>;
 
 /// A value for a score column.

@@ -1,8 +1,8 @@
 //! Finds the [`Computation`] of each feature of a model: the column or the expression that gives its values.
 //!
-//! A binding may list an expression for a feature under `[features]`. Any other feature is read from the
-//! column of the same name. In both cases, the type of the values must suit the elements of the model's
-//! input.
+//! A binding, which ties the model to a map, may list an expression for a feature under `[features]`. Any
+//! other feature is read from the column of the same name. In both cases, the type of the values must suit
+//! the elements of the model's input.
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -1,5 +1,6 @@
-//! The traffic split of a canary: decides which rows a candidate revision of a binding serves instead of the
-//! stable one.
+//! The traffic split of a canary. A *binding* scores the rows of a map with a model. A *canary* is a new
+//! revision of it, the *candidate*, that serves a percentage of the rows instead of the stable revision. This
+//! module decides which rows those are.
 //!
 //! The split is by *entity*, such as a customer, so that all rows of one entity are treated alike. The
 //! candidate serves an entity if its hash is below the canary's percentage. That needs no state, gives the
@@ -32,7 +33,8 @@ enum Entity {
 }
 
 impl TrafficSplit {
-    /// Compiles the split of a candidate of this map. Returns `None` for a shadow, which serves no rows.
+    /// Compiles the split of a candidate of this map. Returns `None` for a *shadow*, a candidate that is only
+    /// compared and serves no rows.
     ///
     /// # Errors
     /// `invalid` or `not_found` unless the entity is the key, or a column of texts or integers that clients

@@ -1,4 +1,5 @@
-//! Plans for running a model without a binding, as in a `Predict` call or in `predict(..)` of a query.
+//! Plans for running a model without a binding (the definition that ties a model to a map and stores its
+//! scores), as in a `Predict` call or in `predict(..)` of a query.
 //!
 //! Such a plan is an ordinary [`Compiled`], so its rows are checked and converted exactly as those of a
 //! binding are. It belongs to no map and its scores are not stored, so the fields that concern writes hold

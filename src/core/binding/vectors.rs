@@ -1,9 +1,9 @@
 //! Finds the changes of the catalog after which a vector column holds the vectors of several model versions.
 //!
 //! Each version of an embedding model has its own vector space, and a distance between vectors of two spaces
-//! means nothing. Stored rows keep their scores when a binding moves to another version, so a search would
-//! silently compare old vectors with new ones. Such a change is refused unless it is forced, and the message
-//! names the job that scores the stored rows again.
+//! means nothing. Stored rows keep their scores when a *binding*, which scores a map with a model, moves to
+//! another version, so a search would silently compare old vectors with new ones. Such a change is refused
+//! unless it is forced, and the message names the job that scores the stored rows again.
 
 use std::fmt;
 
@@ -79,8 +79,9 @@ impl MixedVectors<'_> {
         let mut remedy =
             format!("score the stored rows again with `embergrid job score {} --binding {name}", spec.map);
 
-        // The job skips the scores behind a decision, unless it has `--include-decided`. A map of events does
-        // not allow that option.
+        // The job skips the scores behind a decision, unless it has `--include-decided`. An event map, whose
+        // rows are fixed by their first write, does not allow that option. Each branch also closes the
+        // backtick around the command.
         let holds_events = self.catalog.map_by_id(self.binding.map).is_some_and(|map| map.is_event_map());
         remedy += if !has_decision {
             "`"
@@ -162,8 +163,8 @@ pub(super) fn check_unmixed(before: &Catalog, after: &Catalog) -> Result<()> {
 /// The revisions of a binding whose scores are stored by writes: the stable one, and a candidate that serves
 /// a percentage of the rows.
 ///
-/// The candidate of a guarded rollout counts even while it serves none, because its guards advance it without
-/// asking a user.
+/// A candidate with a rollout plan counts even while it serves none, because the plan raises its percentage
+/// without asking a user.
 fn serving_revisions(stable: &Binding) -> impl Iterator<Item = &Binding> {
     let candidate = stable.candidate.as_deref();
     let serving = candidate.filter(|candidate| candidate.percent > Percent::ZERO || candidate.plan.is_some());

@@ -1,9 +1,9 @@
-//! A backtest: runs a revision of a binding on the stored rows of its map, and compares the results with a
-//! baseline.
+//! A backtest: runs a revision of a binding (the model and the rules that score and decide the rows of a map)
+//! on the stored rows, and compares the results with a baseline.
 //!
 //! By default the baseline is what was *served*: the scores and decisions that writes have stored in the
-//! rows. With the baseline `stable`, the binding's stable revision is run again instead. If the user gives a
-//! label, both sides are also judged against that ground truth.
+//! rows. With the baseline `stable`, the revision that serves writes today is run again instead. If the user
+//! gives a label, both sides are also judged against that ground truth.
 //!
 //! The nodes pass each stored row to [`Backtest::select`], which leaves out the rows that would make the
 //! comparison unfair, and counts them by cause. They run the models on the others. One node adds up the
@@ -39,8 +39,8 @@ pub struct Backtest {
     pub pairing: Pairing,
     /// The stable revision, which owns the stored scores.
     stable: Contender,
-    /// The binding's candidate, if it [matches](matches_canary) the revision under test. The rows that it has
-    /// served as a canary are no baseline for that revision.
+    /// The revision that is on trial in the catalog, if it [matches](matches_canary) the revision under test.
+    /// As a *canary* it may have served some rows, and those are no baseline for that revision.
     canary: Option<Contender>,
     filter: RowFilter,
     label: Option<Label>,
@@ -169,7 +169,8 @@ impl Backtest {
         {
             return Some(Exclusion::Trained);
         }
-        // A row that was loaded as history lacks its context until a backfill has run.
+        // A row that was loaded as history lacks the values from other rows (its context) until a backfill
+        // job has added them.
         if self.stable.view.is_pending(record) {
             return Some(Exclusion::Pending);
         }
@@ -201,8 +202,8 @@ impl Backtest {
             Some(binding) => record
                 .lineage()
                 .any(|score| score.binding == binding.id && Some(score.revision) == candidate.revision),
-            // A binding without a model has no lineage. It leaves its revision only in the rule column, as in
-            // `high@7`, if it has such a column.
+            // A binding without a model has no scores, and so no lineage that names their revision. It leaves
+            // its revision only in the rule column, as in `high@7`, if it has such a column.
             None => candidate.deciders.iter().any(|decider| {
                 let stored = decider.rule_column.and_then(|column| row.value(column).as_str());
                 decider.decisions.iter().any(|decision| stored == Some(decision.rule.as_str()))

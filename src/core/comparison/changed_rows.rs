@@ -1,5 +1,5 @@
-//! Examples for the report of a comparison: some of the rows to which the candidate gives another outcome
-//! than the baseline.
+//! Examples for the report that compares a new revision of a model and its rules (the *candidate*) with a
+//! *baseline*: some of the rows to which the two give different outcomes.
 //!
 //! This is a bottom-k sample, which keeps the rows whose keys have the lowest hashes. It does not depend on
 //! the order of arrival, so the samples of several nodes can be merged.

@@ -1,8 +1,11 @@
 //! Finds the rows that are no evidence for a comparison, because they lack a value that a side depends on.
+//! The two *sides* are revisions of a model and its rules: the *baseline*, and the *candidate* that may
+//! replace it.
 //!
 //! A row *lacks* a column if the value should be there and could not be had. For example, a candidate's rule
-//! may read a lookup that was added after the rows were stored. Comparing those rows would say nothing about
-//! what the rule does to new writes. So they are skipped, and the report names the column.
+//! may read a lookup (a column copied from another map) that was added after the rows were stored. Comparing
+//! those rows would say nothing about what the rule does to new writes. So they are skipped, and the report
+//! names the column.
 
 use embergrid_base::row::RowRef;
 use embergrid_definitions::expr::{RowInput, StepBudget};
@@ -21,7 +24,8 @@ impl Pairing {
         }
 
         // A live write that the candidate fails on or decides otherwise is evidence in any case. The
-        // candidate would do the same if it served that write, so the guards of a rollout must see it.
+        // candidate would do the same if it served that write, so the checks that can stop its rollout must
+        // see it.
         let [baseline, candidate] = results.each_ref().map(|result| result.as_ref().ok());
         let differs = match (baseline, candidate) {
             (Some(baseline), Some(candidate)) => baseline.outcomes().ne(candidate.outcomes()),

@@ -1,7 +1,8 @@
 //! The quality of a binary classifier's score in a backtest: five metrics as scikit-learn defines them, for
 //! the baseline and the candidate, with a confidence interval for each difference.
 //!
-//! The metrics of a side come from one sweep over its scores, from the highest down.
+//! A backtest scores stored, labelled rows with two models, its *sides*: 0 is the baseline, and 1 the
+//! candidate. The metrics of a side come from one sweep over its scores, from the highest down.
 //!
 //! The intervals come from the delete-a-group jackknife (Kott 2001). The rows are split into [`GROUPS`]
 //! groups, and the metrics are computed again without each group. The spread of these *replicates* estimates

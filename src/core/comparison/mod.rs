@@ -1,4 +1,5 @@
-//! PURE: paired comparison of two revisions of a binding.
+//! PURE: paired comparison of two revisions of a binding, which scores and decides the rows of a map with a
+//! model and rules.
 //!
 //! Before a new revision of a binding serves writes, its owner wants to know what it would change. So both
 //! *sides*, the *baseline* and the *candidate*, are run on the same rows, and their scores and decisions are

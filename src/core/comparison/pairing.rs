@@ -1,9 +1,9 @@
 //! The two sides of a comparison, and the result of one side for one row.
 //!
-//! A [`Contender`] is one revision of a binding, with everything that depends on its scores. A [`Pairing`]
-//! has one as its candidate, and as its baseline either another one or the results that are stored in the
-//! rows. For each row, a [`Case`], the runtime runs the models of a side, and [`Pairing::evaluate`] then
-//! applies its rules.
+//! A *binding* scores and decides the rows of a map with a model and rules. A [`Contender`] is one revision
+//! of a binding, with everything that depends on its scores. A [`Pairing`] has one as its candidate, and as
+//! its baseline either another one or the results that are stored in the rows. For each row, a [`Case`], the
+//! runtime runs the models of a side, and [`Pairing::evaluate`] then applies its rules.
 //!
 //! Models can be chained: a *later* binding reads the score of an *earlier* one. The later bindings are run
 //! as part of each side. The earlier ones are the same for both sides, and are run only if a row lacks their
@@ -53,7 +53,7 @@ pub struct Contender {
 }
 
 impl Contender {
-    /// The binding of this name in a view.
+    /// The side for the binding of this name in `view`, a map compiled with all its bindings.
     pub(super) fn new(view: &Arc<MapView>, name: &str) -> Self {
         let binding = view.binding_named(name).cloned();
         let later = match &binding {
@@ -237,7 +237,8 @@ impl Pairing {
         }
     }
 
-    /// The number of erasures that the map has had.
+    /// The number of erasures (removals of all data of an entity) that the map has had. Example rows from
+    /// before the latest one must not be shown.
     pub(super) fn erasures(&self) -> u32 {
         self.candidate.view.map.erasures
     }

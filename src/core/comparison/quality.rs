@@ -1,4 +1,5 @@
-//! The part of a backtest's report that judges both sides, the baseline and the candidate, against labels.
+//! The part of a backtest's report that judges both sides against labels, the true classes of the rows. A
+//! backtest compares a *candidate* model and its rules with a *baseline* on stored rows.
 //!
 //! A score is judged by the metrics of a classifier, on a sample of the labelled rows. A decision is judged
 //! by the precision and the recall of each of its outcomes, on all rows.
@@ -75,7 +76,7 @@ fn outcomes(column: &str, counts: &DecisionCounts) -> Vec<OutcomeQuality> {
         .collect()
 }
 
-/// The reasons why figures are null, estimated or biased.
+/// Warnings that say why figures of the report are null, estimated or biased.
 pub(super) fn warnings(quality: &Quality) -> Vec<String> {
     if quality.positives == 0 || quality.positives == quality.labelled {
         return vec![format!(

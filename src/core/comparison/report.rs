@@ -1,5 +1,8 @@
 //! Turns the [`Summary`] of a comparison, which has counts and histograms, into the report that the user
 //! sees.
+//!
+//! A comparison runs two *sides* on the same rows: a *baseline*, and a *candidate* revision of the model and
+//! rules that may replace it. The rows are live writes or, in a *backtest*, stored rows.
 
 use embergrid_api::report::comparison::{ComparedSide, Comparison, DecisionPair, RuleHits, ScoreQuantile};
 
@@ -15,7 +18,7 @@ use super::{
 const QUANTILES: [f64; 5] = [0.1, 0.5, 0.9, 0.99, 0.999];
 
 impl Pairing {
-    /// The report for live writes, on which that of a backtest is based. Its warnings say why rows were left
+    /// Makes the report for live writes. A backtest starts from it too. Its warnings say why rows were left
     /// out.
     pub fn report(&self, summary: &Summary) -> Comparison {
         let [baseline_counts, candidate_counts] = &summary.sides;

@@ -1,4 +1,5 @@
-//! A bounded sample of the labelled rows of a backtest, from which the quality of a score is computed.
+//! A bounded sample of the labelled rows of a backtest, which compares the scores of two models on stored
+//! rows. The quality of each score is computed from it.
 //!
 //! Metrics such as the ROC AUC need the single scores, and a map may have more rows than one node can hold
 //! scores for. This is adaptive hash sampling (Wegman; Gibbons 2001): a row is kept if the hash of its key is
@@ -20,7 +21,8 @@ pub struct Point {
     /// The scores of the baseline and the candidate.
     pub(super) scores: [f64; 2],
     pub(super) is_positive: bool,
-    /// The jackknife group of the row's entity, which is the affinity of its key, or else the key.
+    /// The jackknife group of the row's entity, such as a card. The entity is the part of the key that
+    /// chooses the partition (its affinity), or else the whole key.
     pub(super) group: u8,
     /// The hash of the row's whole key, which decides whether it is sampled.
     hash: u32,

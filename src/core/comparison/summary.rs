@@ -1,8 +1,9 @@
-//! The summary of a comparison of two sides, a baseline and a candidate: counts and histograms.
+//! The summary of a comparison: counts and histograms. Its two *sides* are revisions of a model and its rules
+//! that are run on the same rows: the *baseline*, and the *candidate* that may replace it.
 //!
 //! [`Summary::add`] takes the results of both sides for one row. Summaries can be merged, so each batch and
-//! each node keeps its own. Their sum becomes the report for the user, or the counts by which the *guards* of
-//! a rollout advance a candidate or roll it back.
+//! each node keeps its own. Their sum becomes the report for the user, or the counts that the *guards* of a
+//! rollout check: limits by which a candidate is advanced or rolled back.
 //!
 //! Every array of two has the baseline first, and the candidate second.
 
@@ -54,7 +55,7 @@ pub struct Traffic {
 pub(super) enum Exclusion {
     /// A model may have been trained on it.
     Trained,
-    /// It awaits its context from a backfill.
+    /// It was loaded as history, and a backfill job has yet to compute its features.
     Pending,
     /// No write has scored or decided it.
     Unserved,

@@ -1,7 +1,8 @@
 //! The summaries of a live comparison over time, so that a report can cover only the last hour or day.
 //!
-//! A candidate may be compared for weeks. To bound the memory, summaries are downsampled with age: they are
-//! kept by minute for an hour, by hour for a day, and by day for a month.
+//! A *candidate*, a new revision of a model and its rules, may be compared with the serving one for weeks. To
+//! bound the memory, summaries are downsampled with age: they are kept by minute for an hour, by hour for a
+//! day, and by day for a month.
 
 use super::Summary;
 

@@ -25,8 +25,8 @@ pub struct Background {
 }
 
 impl Background {
-    /// Samples and averages rows, of which there must be at least one. Fails for a row that the model does
-    /// not take.
+    /// Samples and averages rows, of which there must be at least one. `binding` turns them into the model's
+    /// inputs. Fails for a row that the model does not take.
     pub fn of<'a>(binding: &Compiled, rows: impl Iterator<Item = (&'a Key, RowRef<'a>)>) -> Result<Self> {
         let mut features = Features::new(binding);
         let mut sample = Reservoir::new(ROWS);

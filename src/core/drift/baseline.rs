@@ -1,5 +1,5 @@
-//! Measures the drift of one binding's features and scores, its *variables*, from the reference data of its
-//! model.
+//! Measures how far recent writes have drifted from the reference data of a model. A *binding* ties that
+//! model to a map, and its features and scores are the *variables* that are compared.
 //!
 //! [`DriftBaseline::summarize`] counts recent rows in the bins of the reference's histograms, and
 //! [`DriftBaseline::compare`] computes the figures of each variable from both sets of counts:
@@ -251,7 +251,7 @@ impl Variable {
 
         // A feature such as an age grows every day, which empties its lower tail and fills the upper one.
         // That is no rare event. So the side with the smaller share is counted again in a slightly shifted
-        // range, and only the part of the change counts that this leaves unexplained.
+        // range, and the factor is capped at the change that remains after that shift.
         let has_grown = before.share() < now.share();
         let smaller_sums = if has_grown { expected_sums } else { count_sums };
         let larger_share = if has_grown { now.share() } else { before.share() };

@@ -1,4 +1,5 @@
-//! The bins of the histogram of one feature or score: intervals for numbers, or the most frequent categories.
+//! The bins in which drift monitoring counts one feature or score: intervals for numbers, or the most
+//! frequent categories.
 //!
 //! The bins are chosen once, from the reference data of a model. Recent rows are counted in the same bins,
 //! and two kinds of figures compare the counts:
@@ -28,12 +29,13 @@ pub(super) const NULL: usize = 0;
 const MAX_REPEATED: usize = 250;
 /// The most categories that keep their bins in the PSI.
 const FREQUENT: usize = 50;
-/// The fewest rows of such a category. A rarer one is among the most frequent only by chance. It would be
-/// less frequent in other rows, and that would pass for drift.
+/// The fewest rows that a category needs to keep its bin in the PSI. A rarer one is among the most frequent
+/// only by chance. It would be less frequent in other rows, and that would pass for drift.
 const MIN_FREQUENCY: usize = 10;
 /// The most categories that are remembered. If there are more, unseen ones are not told from rare ones.
 const MAX_KNOWN: usize = 10_000;
-/// The lengths of the tested runs of bins for numbers, in addition to single bins and tails.
+/// The lengths of the tested runs of bins for numbers. Single bins are tested too, and so are *tails*: all
+/// bins below or above an edge.
 const RUN_LENGTHS: [usize; 3] = [2, 4, 8];
 /// The number of independent tests that the tails count as: they are nested, and so correlate.
 const TAIL_TESTS: usize = 10;
@@ -116,7 +118,8 @@ impl Bins {
         }
     }
 
-    /// The number of bins.
+    /// The number of bins, including those for null and for the values beyond the edges or the listed
+    /// categories.
     pub(super) fn count(&self) -> usize {
         match self {
             Bins::Quantiles { edges, .. } => edges.len() + 2,

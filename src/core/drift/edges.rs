@@ -1,5 +1,5 @@
-//! Chooses the edges of the histogram bins for a numeric feature or score, from the sorted values of the
-//! reference data.
+//! Chooses the edges of the histogram bins in which drift monitoring counts a numeric feature or score, from
+//! the sorted values of the model's reference data.
 //!
 //! There are two sets of edges. The population stability index (PSI) uses the [`deciles`]. Rows are counted
 //! in the much [finer](fine) bins in which the change of a rare value or a thin tail can be seen.
@@ -15,7 +15,7 @@ use embergrid_types::cold_sort_by_key;
 pub(super) const MIN_REPEATS: usize = 5;
 /// The most numbers that have a bin each, not counting tied percentiles.
 const MAX_REPEATED: usize = 100;
-/// Both tails are cut at one row in so many.
+/// For each `n` here, both tails get an edge beyond which one in `n` rows lies.
 const TAILS: [usize; 6] = [200, 300, 500, 1_000, 3_000, 10_000];
 /// The number of parts of equal width that the range is cut into.
 const EQUAL_PARTS: u8 = 20;
@@ -37,6 +37,7 @@ pub(super) fn tolerance(sorted: &[f32]) -> f32 {
     if is_discrete(sorted) {
         return 0.0;
     }
+    // Leaving out a twentieth at each end gives the range from the 5th to the 95th percentile.
     let tail = sorted.len() / 20;
     let spread = sorted[sorted.len() - 1 - tail] - sorted[tail];
     if spread.is_finite() { SHIFT * spread } else { 0.0 }
@@ -61,8 +62,8 @@ pub(super) fn fine(sorted: &[f32]) -> Vec<f32> {
     }
 
     if let &[min, .., max] = sorted {
-        // The tails are cut more finely than into percentiles. The tail of no rows cuts at the ends of the
-        // range.
+        // The tails are cut more finely than into percentiles. The added tail of 0 rows puts edges at the
+        // minimum and the maximum.
         for tail_rows in TAILS.iter().map(|one_in| sorted.len() / one_in).chain([0]) {
             edges.push(sorted[tail_rows].next_down());
             edges.push(sorted[sorted.len() - 1 - tail_rows]);

@@ -1,8 +1,8 @@
 //! Fold change: the factor by which a share of rows has grown or shrunk against its reference, if the change
 //! is significant.
 //!
-//! The population stability index weights a bin by its share, and so misses rare events: 0.5 % that become 5
-//! % give an index of 0.1. Their fold change is 10.
+//! Drift monitoring needs it because the population stability index weights a bin by its share, and so misses
+//! rare events: 0.5% that become 5% give an index of 0.1. Their fold change is 10.
 //!
 //! A ratio of small counts is noisy, so a change must pass two tests. It must be unlikely by chance, and it
 //! must be larger than a *burst*. Rows are not independent: one busy entity, such as a card, fills a rare bin

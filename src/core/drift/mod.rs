@@ -4,8 +4,9 @@
 //! records the expected distributions, and this module measures how far recent writes have moved from them.
 //!
 //! A [`Reference`] has a histogram for each feature and each output of a model version. A [`DriftBaseline`]
-//! selects those of one binding, and counts other rows in the same bins. The counts are a [`DriftSummary`].
-//! Summaries add up, over the hours that a node keeps ([`Windows`]) and over the nodes.
+//! selects those of one binding, which ties the model to a map, and counts other rows in the same bins. The
+//! counts are a [`DriftSummary`]. Summaries add up, over the hours that a node keeps ([`Windows`]) and over
+//! the nodes.
 //!
 //! The outcomes and rules of decisions, and labels, need no model and no sample. Each is monitored as a
 //! *share* of all rows: a [`SharePlan`] counts and compares them, and [`ShareWindows`] keeps them.

@@ -42,7 +42,8 @@ pub(super) struct ReferenceHistogram {
     /// The number of rows in each bin.
     pub(super) counts: Vec<f64>,
     /// The bin of each row, so that the rows can be weighted to resemble a certain hour or weekday. Every
-    /// histogram has them, because only a binding knows which features follow the calendar.
+    /// histogram has them, because which features follow the calendar is known only once the model is bound
+    /// to a map.
     pub(super) row_bins: Arc<[u16]>,
 }
 

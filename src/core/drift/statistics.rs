@@ -1,4 +1,5 @@
-//! Distances between two histograms over the same bins.
+//! Distances between two histograms over the same bins, by which drift monitoring compares recent rows with
+//! reference data.
 
 /// Additive smoothing, in rows: keeps the logarithm finite for a bin that is empty on one side.
 pub(super) const SMOOTHING: f64 = 0.5;

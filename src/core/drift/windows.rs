@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::{DriftSummary, MIN_ROWS, NullCounts};
 
 pub(super) const HOUR_US: u64 = 3_600_000_000;
-/// The length of the window for distributions.
+/// The length of the window for distributions, in hours: one day.
 pub(super) const HOURS: u64 = 24;
 /// Nulls are counted in slices of this length.
 const SLICE_US: u64 = 10_000_000;

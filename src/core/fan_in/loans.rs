@@ -1,9 +1,10 @@
 //! Extra flow control credits for rows that exceed a partition's own window.
 //!
-//! The feed of a partition may send a subscriber only as many bytes as it has credits for. Each partition has
-//! a small window of its own, so that short rows flow without a round trip. A window for large rows in every
-//! partition would take too much memory. So a partition that lacks credits borrows them from a pool that the
-//! whole subscription shares, in FIFO order. The loan is repaid when the rows arrive.
+//! The feed of a partition, which sends its changed rows to a subscriber, may send only as many bytes as it
+//! has credits for. Each partition has a small window of its own, so that short rows flow without a round
+//! trip. A window for large rows in every partition would take too much memory. So a partition that lacks
+//! credits borrows them from a pool that the whole subscription shares, in FIFO order. The subscriber's end
+//! keeps that pool here. A loan is repaid when the rows arrive.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -60,7 +61,7 @@ impl Loans {
         used - repaid
     }
 
-    /// Cancels the loan and the requests of a partition that starts again.
+    /// Cancels the loan and the requests of a partition whose stream has ended, and will be opened again.
     pub(super) fn cancel(&mut self, partition: PartitionId) {
         self.total -= self.lent.remove(&partition).unwrap_or_default();
         self.waiting.retain(|(waiting, _)| *waiting != partition);

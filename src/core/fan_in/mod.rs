@@ -1,9 +1,10 @@
 //! PURE: the subscriber's end of a subscription, which merges the feeds of all partitions (protocol rule 26).
 //!
-//! A subscription has one *part* for each partition. [`FanIn`] opens each part at the node of its primary,
-//! and turns the deliveries of the [feeds](crate::feed) into [`Notice`]s. It also returns their *credits*,
-//! the flow control that bounds the bytes which wait for the subscriber. If a part ends, because its primary
-//! has moved or the connection has broken, it is opened again after the last position that has arrived. The
+//! A subscription is a continuous query over a map, and a *feed* is the stream of one partition's changes. A
+//! subscription has one *part* for each partition. [`FanIn`] opens each part at the node of its primary, and
+//! turns the deliveries of the [feeds](crate::feed) into [`Notice`]s. It also returns their *credits*, the
+//! flow control that bounds the bytes which wait for the subscriber. If a part ends, because its primary has
+//! moved or the connection has broken, it is opened again after the last position that has arrived. The
 //! subscriber notices only a pause.
 //!
 //! A part may begin with a *snapshot* of the rows. After that it has a position in its partition's log. The
@@ -138,7 +139,8 @@ pub struct FanIn {
     backoff: Backoff,
     watchdog: Watchdog,
     loans: Loans,
-    /// A position has advanced without an event since the subscriber last got a token.
+    /// A position has advanced without an event since the subscriber last got a token. The next check then
+    /// sends a [`Notice::Bookmark`].
     has_newer_token: bool,
     /// The number of times that a partition has missed changes.
     overruns: u64,
@@ -385,8 +387,8 @@ impl FanIn {
         let mut served = heartbeat.served.intersection(parts);
         self.watchdog.heard_all(&served);
 
-        // A bookmark is the end of a partition's log. A part that has not read up to there would skip changes
-        // by it.
+        // A bookmark in a heartbeat is the position at which a partition's log ends. A part that has not read
+        // up to there must not adopt it, or it would skip changes.
         if !Mutant::BookmarksUnreadChanges.is_on() {
             served.remove_all(&heartbeat.behind);
         }

@@ -19,6 +19,7 @@ pub(super) struct Part {
     /// The flow control credits that messages have used, and that have not been returned to the feed yet.
     /// Borrowed credits do not count.
     pub(super) used_credits: u32,
+    /// The node that the part is read from, and whether that node has confirmed the latest attempt.
     source: Holder,
     /// The number of the latest attempt to open it.
     attempt: u32,

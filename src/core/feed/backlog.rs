@@ -1,5 +1,6 @@
 //! Serves subscribers that are behind the log in memory from the log on disk, a page of entries at a time
-//! (protocol rule 43). The feed only decides what to read: its caller does the I/O.
+//! (protocol rule 43). The *feed*, which streams one partition's changes to its subscribers, only decides
+//! what to read: its caller does the I/O.
 //!
 //! After an outage of an application, all its subscribers resume from about the same position. If each read
 //! the log for itself, a thousand of them would be slower than the writes, and never catch up. So a feed has
@@ -16,7 +17,8 @@ use embergrid_types::{Position, Seq};
 use super::SubscriberId;
 use crate::partition::{Entry, Log, LogRange};
 
-/// The size of a page for a single subscriber. Entries that it has no credits for are read again later.
+/// The size of a page for a single subscriber. Entries that its flow control credits do not cover are read
+/// again later.
 const PAGE_BYTES: usize = 4 << 10;
 /// A page is larger by the number of subscribers that wait for the disk, up to this factor.
 const MAX_PAGE_FACTOR: usize = 16;

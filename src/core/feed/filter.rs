@@ -18,8 +18,8 @@ use crate::{
 };
 
 impl RowFilter {
-    /// Follows a log entry that switches the partition to another catalog. `view` is that catalog or a later
-    /// one. Fails if the entry drops the map.
+    /// Follows a *cut-over*, the log entry that switches the partition to another version of the catalog.
+    /// `view` is the compiled form of that version or of a later one. Fails if the entry drops the map.
     pub(super) fn follow(&mut self, catalog: &Cutover, view: &View) -> Result<()> {
         if catalog.drops(self.map()) {
             return Err(Error::not_found("the map was dropped"));
@@ -35,8 +35,8 @@ impl RowFilter {
             return Err(error.hint("retry in a moment"));
         }
 
-        // Only the error matters. A map that the partition lacks need not be dropped: it may be still to
-        // come.
+        // The length is read only for its error, if the partition lacks the map. That does not prove that the
+        // map was dropped: the partition may be yet to create it.
         source.reader.len(self.map())?;
         self.upgrade_to_view(source.view)
     }
@@ -50,8 +50,8 @@ impl RowFilter {
         }
     }
 
-    /// Evaluates the condition within the step budget of one row, and charges the steps to the feed's time
-    /// slice. An absent row is not selected.
+    /// Evaluates the condition within the step budget of one row, a limit on its work. The steps are charged
+    /// to `slice`, the budget of the feed's current time slice. An absent row is not selected.
     ///
     /// The outer error says that the row cannot be read, and ends the subscription. The inner one is a
     /// failure of the condition on this row, which is reported as an event.

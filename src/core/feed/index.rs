@@ -28,7 +28,8 @@ use crate::{
     partition::{Change, Entry, IntMap, Log},
 };
 
-/// The cost of unpacking an entry, in steps of the feed's budget.
+/// The cost of unpacking an entry, in *steps*. A step is about a nanosecond of work, and the partition's feed
+/// has a budget of them for each time slice.
 const UNPACK_STEPS: u64 = 100;
 /// The cost of hashing the rows of one change.
 const HASH_STEPS: u64 = 50;
@@ -167,7 +168,7 @@ impl Group {
     }
 }
 
-/// The three bits that stand for a hash in a signature.
+/// The three bits that stand for a hash in a signature. Each is chosen by another six bits of the hash.
 fn mask(hash: u64) -> u64 {
     (1 << (hash % 64)) | (1 << ((hash >> 6) % 64)) | (1 << ((hash >> 12) % 64))
 }

@@ -299,7 +299,8 @@ impl Feed {
             self.serve(id, source, &mut unpacked, effects);
         }
 
-        // Signatures only help subscribers that are catching up.
+        // Signatures, the Bloom filters by which entries are skipped, only help subscribers that are catching
+        // up.
         if self.ready.is_empty() {
             self.index.clear_signatures();
         }
@@ -373,7 +374,8 @@ impl Feed {
                         unpacked.insert(seq, entry);
                     }
 
-                    // They read on after `matched`, so it may pass this entry only once they are awake.
+                    // A woken subscriber reads on after `matched`, so that may pass this entry only after the
+                    // wake-up.
                     for id in found.drain(..) {
                         self.wake(id);
                     }

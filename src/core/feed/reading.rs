@@ -1,8 +1,9 @@
 //! Collects the events of one message to a subscriber, from the rows of a snapshot or from log entries.
 //!
 //! A [`Batch`] takes events until it is large enough, the subscriber's credits (its flow control window) are
-//! used up, or the feed's time slice has spent its budget of steps. The events of one entry always go into
-//! the same message, because a subscriber's position can only lie between two entries.
+//! used up, or the feed's time slice has spent its budget of *steps*, each about a nanosecond of work. The
+//! events of one entry always go into the same message, because a subscriber's position can only lie between
+//! two entries.
 
 use std::mem;
 
@@ -88,6 +89,7 @@ impl<'a> Batch<'a> {
     /// slice is over.
     ///
     /// `partial` is the progress within the first entry. It is set again if the slice ends within an entry.
+    /// `is_unseen` lets a snapshot leave out the changes that its scan will show anyway.
     pub(super) fn read(
         &mut self,
         filter: &mut RowFilter,

@@ -14,7 +14,8 @@ use crate::{
     store::{Cursor, Reader},
 };
 
-/// The cost of scanning a shard, in steps of the feed's budget.
+/// The cost of scanning a shard, in *steps* of about a nanosecond. The partition's feed has a budget of them
+/// for each time slice.
 const SHARD_STEPS: u64 = 100;
 /// The additional cost for each row of the shard.
 const ROW_STEPS: u64 = 20;

@@ -1,5 +1,6 @@
-//! One subscription in one partition: its position in the log, and its flow control. The feed calls
-//! [`Subscriber::serve`] whenever the subscriber may have something to receive.
+//! One subscription in one partition: its position in the log, and its flow control. The *feed*, which
+//! schedules all subscribers of the partition, calls [`Subscriber::serve`] whenever the subscriber may have
+//! something to receive.
 //!
 //! A subscriber first gets a snapshot of the rows, unless it resumes from a position, and then follows the
 //! log. If the log no longer reaches back to its position, which is an *overrun*, it begins again with a
@@ -27,9 +28,9 @@ use crate::{
     store::{NotServing, Record},
 };
 
-/// A subscriber is asked to return its credits once it has used its window divided by this. Returning them
-/// for each message would cost as much as the delivery. Waiting until they run out would stall the events for
-/// a round trip.
+/// A subscriber is asked to return its credits once it has used this fraction of its window, a quarter.
+/// Returning them for each message would cost as much as the delivery. Waiting until they run out would stall
+/// the events for a round trip.
 const RETURN_DIVISOR: u32 = 4;
 
 /// One subscriber of one partition.
@@ -69,7 +70,7 @@ pub(super) enum State {
     /// It has read the whole log, and waits in the index for an entry that concerns it. Its positions are not
     /// updated meanwhile.
     Waiting {
-        /// The number of bookmarks that the feed had sent when the wait began.
+        /// The number of bookmarks (new positions without events) that the feed had sent when the wait began.
         bookmarks: u64,
     },
 }

@@ -1,8 +1,9 @@
 //! Dead letters: the records that a connector has given up, stored as rows of a map.
 //!
-//! A connector does not stop at one bad record. It stores the record with its error in the map `NAME-dead`,
-//! and goes on. Users can query that map, and have the connector *retry* the letters once the cause is
-//! removed.
+//! A *connector* reads records from an external system into a map (a *source*), or writes a map's changes to
+//! one (a *sink*). It does not stop at one bad record. It stores the record with its error in the map
+//! `NAME-dead`, and goes on. Users can query that map, and have the connector *retry* the letters once the
+//! cause is removed.
 //!
 //! Users may also write to that map, so a retry cannot trust its rows. Each letter therefore has an
 //! [`Envelope`] with the data for its retry, and is *sealed* by a MAC under the connector's key.
@@ -21,8 +22,8 @@ use crate::store::Record;
 
 /// The most bytes that a letter keeps of its error, and of the name of its split.
 const TEXT_BYTES: usize = 4 << 10;
-/// The bytes of a letter's row that are left for the record and its context, beside the texts and the small
-/// columns.
+/// The bytes of a letter's row that are left for the record and its context. The error and the name of the
+/// split take [`TEXT_BYTES`] each, and as much again is reserved for the small columns.
 const CONTENT_BYTES: usize = MAX_ROW_BYTES - 3 * TEXT_BYTES;
 
 /// A record that a source could not write to its map, or a sink to its target.

@@ -32,7 +32,7 @@ pub struct Postmark {
     pub time: Timestamp,
     /// The id of the cluster. It differs after a backup was restored into another one.
     cluster: u64,
-    /// The number of the map's erasures that have begun.
+    /// The number of the map's erasures, the jobs that remove all data of an entity, that have begun.
     erasures: u32,
     /// The least time for which a written row stays in the map; `None` if it stays for ever.
     lifetime_ms: Option<u64>,
@@ -140,9 +140,9 @@ impl Retry {
             return Some(Hold::Removed);
         }
 
-        // A row that was written after the letter may have expired if the letter is at least as old as a row
-        // gets. The lifetime may have been changed meanwhile, so both count. The two times may come from
-        // different nodes.
+        // A row that was written after the letter may have expired if the letter's age has reached the
+        // lifetime of rows. That lifetime may have been changed meanwhile, so both count. The two times may
+        // come from different nodes, so the age includes their skew.
         let since = Timestamp(stored.time.0.saturating_sub(SKEW_MS));
         let age_ms = now.time.0.abs_diff(since.0);
         let mut lifetimes_ms = [stored.lifetime_ms, now.lifetime_ms].into_iter().flatten();
@@ -192,7 +192,8 @@ pub fn has_values_of(map: &MapView, op: &RecordOp, row: &Record) -> bool {
 fn undoes_nothing(map: &MapView, patch: &Patch, row: &Record) -> bool {
     let Some((new, old)) = read_both(map, &patch.values, row) else { return false };
 
-    // An event stores the version of its first write.
+    // A row of an event map stores the version of its first write. If that is still its version, it was never
+    // written again.
     let created = map.rolling.as_ref().and_then(|plan| old.i64(plan.created));
     if created == Some(row.row_version().0.cast_signed()) {
         return true;

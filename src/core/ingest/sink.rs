@@ -21,8 +21,8 @@ const IDLE_US: u64 = 10_000_000;
 /// does not mean that the sink has caught up.
 const WARM_UP_US: u64 = 1_000_000;
 
-/// The number of commits in the grace period of a purge. One is not enough: it may fail, or come before the
-/// purge has reached the subscription.
+/// The number of commits in the grace period of a *purge*, the deletion of the older log after data was
+/// erased. One is not enough: it may fail, or come before the purge has reached the subscription.
 const COMMITS_PER_GRACE: u64 = 3;
 
 /// The times at which a sink commits.
@@ -88,8 +88,8 @@ struct Uncommitted {
 pub struct SinkWriter {
     policy: CommitPolicy,
     on_overrun: OnOverrun,
-    /// Whether a user has accepted missed changes, by `resume --skip`. It lasts until those overruns are
-    /// behind the sink.
+    /// Whether a user has accepted missed changes, by `resume --skip`. It lasts until the sink has completed
+    /// the snapshots for those overruns.
     may_skip: bool,
     /// The sink's generation, which rises when a user resets it.
     generation: u32,

@@ -11,8 +11,9 @@
 //! 3. [`copies`] clears the copies in other rows.
 //! 4. [`purge`] waits until every node has deleted its older logs and snapshots.
 //!
-//! Each stage ends in all partitions before the next begins. The [`Eraser`] recognizes the entities' rows and
-//! values.
+//! Each stage ends in all partitions before the next begins. A stage accesses one partition through a
+//! [`Target`], and waits for conditions at its primary with *barriers*. The [`Eraser`] recognizes the
+//! entities' rows and values.
 
 use std::{future::ready, sync::Arc, time::Duration};
 
@@ -147,8 +148,8 @@ pub(super) async fn copies(target: &Target<'_>) -> Result<JobPart> {
     Ok(part)
 }
 
-/// The kind of amendment that clears a row's copies of erased values. If the row has changed since the job
-/// read it, the primary clears the copies in the latest version instead.
+/// The kind of *amendment*, a job's change to a stored row, that clears the row's copies of erased values. If
+/// the row has changed since the job read it, the primary clears the copies in the latest version instead.
 #[derive(Debug)]
 struct Copies(Arc<Eraser>);
 

@@ -1,7 +1,8 @@
 //! The interface between jobs and the node that runs them.
 //!
-//! The stages of jobs do no I/O and read no clock. They ask a [`Host`] for all of that, so the same code runs
-//! on a real node and in the simulator.
+//! A *job* works through the stored rows of a map, for example to score or backfill them. Its stages do no
+//! I/O and read no clock. They ask a [`Host`] for all of that, so the same code runs on a real node and in
+//! the simulator.
 
 use std::{pin::Pin, sync::Arc};
 
@@ -45,7 +46,8 @@ pub trait Host: Send + Sync {
     /// many as fit into a bounded amount of memory, and at least one. A row that does not exist is `None`.
     fn read_rows<'a>(&'a self, wanted: &'a [WantedRow]) -> HostFuture<'a, Vec<Option<Record>>>;
 
-    /// The number of rows that the model of a binding can score without occupying a thread for long.
+    /// The number of rows that the model of a binding, which ties it to a map, can score without occupying a
+    /// thread for long.
     fn rows_per_batch(&self, binding: &Compiled) -> Result<usize>;
 
     /// Runs the model of a binding on rows of its map. Returns each row with its scores or its error,
@@ -57,8 +59,9 @@ pub trait Host: Send + Sync {
         rows: &[Record],
     ) -> Result<Vec<(Record, Result<Scores>)>>;
 
-    /// Runs the stage of a backtest, and returns the report for its home partition. A backtest measures the
-    /// CPU time of real models, so only a node implements this.
+    /// Runs the stage of a backtest, which compares two models on stored rows, and returns the report for
+    /// `home`, the partition whose primary runs it. A backtest measures the CPU time of real models, so only
+    /// a node implements this.
     fn backtest<'a>(&'a self, _pass: &'a super::Pass, _home: PartitionId) -> HostFuture<'a, JobPart> {
         Box::pin(async { Err(Error::internal("this host runs no backtests")) })
     }

@@ -1,9 +1,10 @@
 //! The job runner: one attempt at a stage of a job, and the helpers that all stages share (protocol rule 90).
 //!
-//! A node makes a [`Pass`] for the job's current stage, and runs it on partitions that it is the primary of.
-//! The stage accesses each of them through a [`Target`]. It reads the rows directly from the store, and
-//! submits its changes to the primary in batches. To order itself with concurrent writes it uses *barriers*:
-//! the primary answers one when a condition holds and all earlier log entries are committed.
+//! A *job* works through the stored rows of a map in *stages*, each of which ends in all partitions before
+//! the next begins. A node makes a [`Pass`] for the job's current stage, and runs it on partitions that it is
+//! the primary of. The stage accesses each of them through a [`Target`]. It reads the rows directly from the
+//! store, and submits its changes to the primary in batches. To order itself with concurrent writes it uses
+//! *barriers*: the primary answers one when a condition holds and all earlier log entries are committed.
 //!
 //! Errors are handled at three levels:
 //! - After a transient error, such as a full node, [`Pass::retry`] repeats the one step.
@@ -42,8 +43,8 @@ pub struct Pass {
     pub partition_count: u16,
     /// The most rows in one batch, and so in one log entry.
     pub batch_rows: usize,
-    /// The memory, in bytes, that a replay may use for events. It may use as much again for the values of its
-    /// rows.
+    /// The memory, in bytes, that a replay, which computes the features of stored rows, may use for events.
+    /// It may use as much again for the values of its rows.
     pub budget: usize,
 }
 
@@ -89,8 +90,8 @@ impl Pass {
         Ok(Target { pass: self, partition, map: self.map()?, reader: self.host.reader(partition)? })
     }
 
-    /// Waits until the writes that are in flight in the `open` partitions have ended. They may have been
-    /// admitted under an older definition of the map.
+    /// Waits until the writes that are in flight in the `open` partitions, those that have not finished the
+    /// stage, have ended. The writes may have been admitted under an older definition of the map.
     ///
     /// Returns each partition with the position of a barrier behind those writes.
     pub(super) async fn await_writes(
@@ -111,8 +112,8 @@ impl Pass {
         Ok(targets)
     }
 
-    /// Fetches the *horizons* of one partition: for the map and each of its sections, the latest event time
-    /// among the rows that have expired there.
+    /// Fetches the *horizons* of one partition: for the map and each of its sections (the windows of another
+    /// entity), the latest event time among the rows that have expired there.
     ///
     /// Call it after reading the rows. The horizons then cover every row that had expired before it could be
     /// read.

@@ -1,13 +1,14 @@
-//! The stage of a scoring job, which runs the model of one *binding* on the stored rows of a map (protocol
-//! rule 25).
+//! The stage of a scoring job, which runs the model of one *binding* on the stored rows of a map. A binding
+//! ties a model to the map's columns, and normally scores each row as it is written (protocol rule 25).
 //!
 //! Clients keep writing while the job runs, and it must not overwrite them. So it submits its scores as
 //! *amendments*: each has the row as it was read, and as it is to be. The primary stores an amendment if the
 //! row is unchanged. If the row was written meanwhile, it carries the scores over where their inputs are the
 //! same. The job reads the remaining rows again, and sweeps over them until none is left.
 //!
-//! A row's *lineage* records where each of its scores comes from, and names the job. So a pass that starts
-//! over skips the rows that are done.
+//! A row's *lineage* records where each of its scores comes from, and names the job. So a pass (one attempt
+//! at the stage) that starts over skips the rows that are done. If the model cannot take a row, the lineage
+//! records a *refusal* instead.
 
 use std::{future::ready, sync::Arc};
 
@@ -119,7 +120,9 @@ impl Sweep<'_> {
             read_scanned(schema, &row)?;
         }
 
-        // A row with the status `pending` was loaded as history, and has no context to be scored with yet.
+        // Three kinds of rows are left out: those that this job has scored, those that it does not select,
+        // and those that keep their scores. It does not select a row with the status `pending`, which was
+        // loaded as history and still lacks its features.
         if row.is_scored_by(self.scoring.job, self.scoring.binding.id) {
             tally.done += 1;
         } else if map.is_pending(&row) || !self.filter.matches(&row, steps)? {
@@ -249,7 +252,8 @@ impl Scoring {
         editor.mark(map.decisions_on(binding, before).map(|decider| decider.column));
         let value = editor.finish()?;
 
-        // Record where the new score comes from, and whether the row is owed reasons for it.
+        // Record where the new score comes from, and whether the row is owed reasons for it: the features
+        // that have moved the score most, which are stored later.
         let mut lineage = lineage_of_others(base, map, binding);
         let mut own = Lineage::scored(binding.id, binding.model.version, binding.revision);
         own.job = Some(self.job);

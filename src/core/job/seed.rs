@@ -10,8 +10,8 @@
 //! - Those of the map's own entity are in the same partition as their rows. Their added series are rebuilt
 //!   there.
 //! - Those of *sections*, the windows of other entities, may be in any partition. Each row sends its events
-//!   to them through the partition's outbox. The same log entry records in the row that it has done so, so a
-//!   pass that starts over sends no event twice.
+//!   to them through the partition's *outbox*, a queue of events to deliver. The same log entry records in
+//!   the row that it has done so, so an attempt that starts over sends no event twice.
 
 use embergrid_base::{
     mutant::Mutant,
@@ -115,8 +115,8 @@ pub(crate) async fn send_events(
     Ok(part)
 }
 
-/// The kind of amendment that a seed makes. If a row has changed since the job read it, the primary computes
-/// the amendment again from the latest version.
+/// The kind of *amendment*, a job's change to a stored row, that a seed makes. If a row has changed since the
+/// job read it, the primary computes the amendment again from the latest version.
 #[derive(Debug)]
 struct Seed;
 

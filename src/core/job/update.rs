@@ -4,7 +4,8 @@
 //! An update such as `count = count + 1` must not be applied twice. So this stage changes no row itself. It
 //! only finds the matching keys, in a scan order that is the same on every replica, and hands them to the
 //! primary. The primary writes each row as it would for a client, and the same log entry stores the key as
-//! the job's *position*. A pass that starts over, here or at the next primary, continues after that position.
+//! the job's *position*. A pass (one attempt at the stage) that starts over, here or at the next primary,
+//! continues after that position.
 
 use embergrid_catalog::JobPart;
 use embergrid_types::{Key, Result};
@@ -30,7 +31,7 @@ pub(super) async fn update(target: &Target<'_>) -> Result<JobPart> {
     let job = pass.job.id;
     let read_position = || JobPosition::read(&target.reader, job, || target.now_us());
 
-    // An earlier pass may have left a batch under way, which still moves the position.
+    // An earlier pass may have left a batch under way, which still moves the position. Wait for it.
     target.barrier(Barrier::Idle(job)).await?;
     let plan = pass.view.update_plan(job)?;
     let rows = target.rows()?;

@@ -3,9 +3,10 @@
 //! A connector, such as that of PostgreSQL or Debezium, describes each as a [`Change`], and gets back the
 //! [`Writes`] for the map. Updates are handled in the module `update`.
 //!
-//! A state map mirrors the upstream rows that pass the source's `where`. So an update can make a row enter or
-//! leave the map, as it does under a row filter of PostgreSQL's publications. An event map keeps every row
-//! that has entered it, and only its labels (the columns whose values become known later) follow the table.
+//! A *state map*, whose rows every write replaces, mirrors the upstream rows that pass the source's filter,
+//! `where`. So an update can make a row enter or leave the map, as it does under a row filter of PostgreSQL's
+//! publications. An *event map* keeps every row that has entered it, and its rolling features count each as
+//! an event. Only its labels (the columns whose values become known later) follow the table.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -40,7 +41,7 @@ pub enum Change<'a> {
 /// The part of a row's former state that a change discloses.
 #[derive(Clone, Copy)]
 pub enum Old<'a> {
-    /// Only the record's `@key`, if it has one. An update has not changed the key.
+    /// Only the key of the Kafka record (`@key`), if there is one. An update has not changed the key.
     Unknown,
     /// The row's key in the upstream table. Other fields are absent or null.
     Key(&'a dyn Fields),

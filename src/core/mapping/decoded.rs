@@ -1,4 +1,4 @@
-//! The result of mapping a source's record, and the limit on the size of a record.
+//! The write that a source connector's record becomes, and the limit on the size of a record.
 //!
 //! A [`Decoded`] says which row the record concerns, and what happens to it. The connector adds the record's
 //! split (its topic partition, file or replication slot) and its offset there, and sends the resulting
@@ -12,7 +12,8 @@ use crate::partition::{MapView, RecordOp, SnapshotKind, SourceRecord};
 /// The row that a record is about, and its effect on it.
 #[derive(Clone, Debug)]
 pub struct Decoded {
-    /// The row's key, with its affinity, converted to the map's key type.
+    /// The row's key, converted to the map's key type. It includes the affinity, the value that chooses the
+    /// row's partition.
     pub key: Key,
     /// The operation on the row.
     pub op: RecordOp,
@@ -21,8 +22,8 @@ pub struct Decoded {
     /// Whether an expression has computed a time in January 1970, which suggests that it assumes the wrong
     /// unit. This only raises a warning, and is not sent to the partition.
     pub has_time_in_1970: bool,
-    /// Whether `where` has dropped the record, so that `op` only removes the row or sets the labels of an
-    /// event.
+    /// Whether the source's filter, `where`, has dropped the record. `op` then only removes the row, or sets
+    /// its labels (the columns whose values become known later).
     pub is_filtered: bool,
     /// The position of the change in the upstream database's log, by which a redelivery is recognized.
     pub position: Option<u64>,
@@ -79,7 +80,7 @@ pub fn check_size(record: &[u8]) -> Result<()> {
     if record.len() > MAX_RECORD_BYTES { Err(too_long()) } else { Ok(()) }
 }
 
-/// The reason for the dead letter of an oversized record.
+/// The error with which an oversized record is set aside as a dead letter.
 pub fn too_long() -> Error {
     Error::invalid(format!("the record has more than {} MiB", MAX_RECORD_BYTES >> 20))
 }

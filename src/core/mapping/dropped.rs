@@ -1,4 +1,4 @@
-//! The effect of a record that the source's `where` drops on an earlier version of its row.
+//! The effect on a stored row of a later record that the source connector's filter, `where`, drops.
 //!
 //! Under `where = "status = 'open'"`, an order that is closed upstream arrives as a record that the filter
 //! drops, while the map still has the open order. A state map, which mirrors the upstream table, must then
@@ -34,8 +34,9 @@ impl Mapping {
         fails(fields) && !fails(&EventFields(fields))
     }
 
-    /// The removal of the row that a dropped record supersedes, where each record is the new state of its
-    /// `@key`. `None` if the stored row is to stay.
+    /// The removal of the row that a dropped record supersedes. This is for streams in which each record is
+    /// the new state of its Kafka key (`@key`), such as a compacted topic. `None` if the stored row is to
+    /// stay.
     pub fn superseded(&self, metadata: &Metadata<'_>, fields: &dyn Fields) -> Option<Decoded> {
         if self.deletes != DeleteEffect::RemovesRow || !self.is_put() || !self.excludes(metadata, fields) {
             return None;

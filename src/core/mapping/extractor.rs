@@ -1,8 +1,9 @@
-//! Evaluates the key, a column or the filter (`where`) of a source on one record.
+//! Evaluates the key, a column or the filter (`where`) of a source connector on one of the records that it
+//! reads.
 //!
-//! The provenance of a value ([`Extractor`]) is either the path of one field, or an expression over several
-//! fields. Each path that is read is an [`Operand`]. A [`Record`] fetches the operands and evaluates the
-//! expression.
+//! An [`Extractor`] gives the key or a column its value. It is either the path of one field, or an expression
+//! over several fields (a [`Formula`]). Each path that is read is an [`Operand`]. A [`Record`] fetches the
+//! operands and evaluates the expression.
 //!
 //! An absent field reads as null, but the result must not hide that it was absent. For a record without
 //! `tip`, `coalesce(tip, 0)` gives 0: a put stores that, whereas an update must leave the stored tip alone.
@@ -19,7 +20,7 @@ use super::{
     watch::{Gaps, Presence},
 };
 
-/// The provenance of the key or of a column: the part of a record that gives it its value.
+/// The way in which the key or a column gets its value from a record.
 pub(super) enum Extractor {
     /// A bare path, which needs no evaluation.
     Path(Operand),
@@ -33,7 +34,8 @@ pub(super) struct Formula {
     /// A number for each operand. The operands of one `COALESCE` stand in for each other, and have the same
     /// number.
     pub(super) groups: Vec<usize>,
-    /// Whether the formula gives the key or the affinity, and so needs all its operands.
+    /// Whether the formula gives the key or the affinity (the column that chooses the row's partition), and
+    /// so needs all its required operands.
     pub(super) is_key: bool,
 }
 
@@ -80,7 +82,8 @@ pub(super) struct Record<'a> {
     steps: StepBudget,
 }
 
-/// The purpose for which a record is read. It decides what an absent field means in an expression.
+/// The purpose for which a record is read. It decides what an absent field means in an expression. An
+/// expression whose result depends on an *unknown* field has no result, whereas a null is an ordinary value.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Role {
     /// The row to write. An absent field is null, and is counted for the source's warnings.

@@ -57,7 +57,8 @@ pub use self::{
     watch::FieldWatch,
 };
 
-/// A source's spec, compiled against its map: the filter, and the provenance of the key and of each column.
+/// A source's spec, compiled against its map: the filter, and the path or expression that gives the key and
+/// each column.
 ///
 /// Columns are identified by their indices in the map's schema.
 pub struct Mapping {
@@ -70,7 +71,7 @@ pub struct Mapping {
     key_name: String,
     /// The type of the map's keys, or `None` if it takes keys of any type.
     key_kind: Option<KeyKind>,
-    /// The provenance of each column that clients write, or `None` if `set` leaves the column out.
+    /// The path or expression of each column that clients write, or `None` if `set` leaves the column out.
     columns: Vec<Option<Extractor>>,
     /// For each of `columns`, whether the source's status should warn when no record has its fields.
     is_expected: Vec<bool>,
@@ -93,6 +94,7 @@ pub struct Mapping {
     pub puts_events: bool,
     /// The effect of an upstream delete on the map.
     pub deletes: DeleteEffect,
+    /// Counts the records that lack each field, for the warnings in the source's status.
     watch: Arc<FieldWatch>,
     stream: Stream,
     target: Target,
@@ -244,8 +246,8 @@ impl Mapping {
         self.is_put().then_some(Field::Scalar(Scalar::Null))
     }
 
-    /// Whether a table, a pattern or a message type must have this input: it is required, and no hive
-    /// partition can supply it.
+    /// Whether an upstream table, the pattern of a text source or a Protobuf message type must have this
+    /// input: it is required, and no hive partition can supply it.
     pub fn expects(&self, input: &Input) -> bool {
         input.is_required
             && !self.nested_files.as_ref().is_some_and(|pattern| hive::may_have(pattern, &input.name))

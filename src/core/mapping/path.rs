@@ -69,6 +69,7 @@ impl Input {
 fn spelled_len(step: &Step) -> usize {
     match step {
         Step::Member(name) => ".".len() + name.len(),
+        // `ilog10() + 1` is the number of digits. Elements are numbered from 1, so the logarithm exists.
         Step::Element(number) => "[]".len() + number.ilog10() as usize + 1,
     }
 }

@@ -1,4 +1,5 @@
-//! Compiles a source's spec against its map, into a [`Mapping`].
+//! Compiles the spec of a source connector against its map, into the [`Mapping`] that turns each of its
+//! records into a write.
 //!
 //! The key and each column read the record's field of their own name, unless the spec's `columns` gives them
 //! another path or an expression. `set` limits the columns that an updating source writes, and `where`
@@ -62,8 +63,8 @@ impl Mapping {
             columns.push(planner.column(column, model_inputs.contains(&index))?);
         }
 
-        // The key and the affinity identify the row, so their expressions must not do without any of their
-        // parts.
+        // The key and the affinity (the column that chooses the row's partition) identify the row, so their
+        // expressions must refuse a record that lacks one of their fields.
         if let Extractor::Formula(formula) = &mut key {
             formula.is_key = true;
         }
@@ -116,7 +117,8 @@ impl Mapping {
     fn watch_fields(&mut self, map: &Map, watch: &FieldWatch) {
         if let Some(filter) = &mut self.filter {
             for operand in &mut filter.operands {
-                // No record need have the field of `deleted_at IS NULL`.
+                // An optional operand raises no warning: under `deleted_at IS NULL`, it is normal that no
+                // record has the field.
                 let is_expected = !operand.is_optional;
                 let field =
                     Watched { name: operand.name.clone(), column: None, is_expected, may_stop: false };
@@ -137,14 +139,15 @@ impl Mapping {
         for (index, (column, extractor)) in schema.columns().iter().zip(&mut self.columns).enumerate() {
             let Some(extractor) = extractor else { continue };
 
-            // A record is refused if it lacks the field of a required column, unless an expression hides
-            // that.
+            // A required column needs no watching, because a record that lacks its field is refused. An
+            // expression, though, may give a value without the field.
             let is_required = !column.nullable && (is_put || column.is_affinity);
             if is_required && extractor.formula().is_none() {
                 continue;
             }
 
-            // Labels become known later, so it is normal that the newest rows have none.
+            // Labels, such as `is_fraud`, become known after their rows, so it is normal that the newest rows
+            // have none.
             let may_stop = is_put && is_label(map, &column.name);
             let is_expected = self.is_expected[index];
             for operand in extractor.operands_mut() {
@@ -163,7 +166,8 @@ struct Planner<'a> {
 }
 
 impl Planner<'_> {
-    /// Compiles the provenance of a column. `None` if the spec has a `set` that leaves the column out.
+    /// Compiles the path or expression of a column. `None` if the spec has a `set` that leaves the column
+    /// out.
     fn column(&mut self, column: &Column, is_model_input: bool) -> Result<Option<Extractor>> {
         // The affinity is part of the row's key, so it is read whatever `set` says.
         let is_named = column.is_affinity || self.is_set(&column.name);

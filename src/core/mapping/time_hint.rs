@@ -29,7 +29,8 @@ static SPELLINGS: LazyLock<Vec<RecordExpr>> = LazyLock::new(|| {
 });
 
 /// Adds a suggested expression to the `error` with which `column` has refused `field`, if that is a timestamp
-/// column. `extractor` is the path or the expression that gave the value, and takes the place of `FIELD`.
+/// column. `extractor` is the text of the path or the expression that gave the value, and takes the place of
+/// `FIELD`.
 #[cold]
 pub(super) fn with_time_hint(mut error: Error, column: &Column, extractor: &str, field: &Field<'_>) -> Error {
     if column.kind != Kind::Timestamp {
@@ -71,6 +72,7 @@ fn for_number(number: f64) -> String {
     // seconds, or a fraction of them, since 1970.
     let from_digits = |format: &str| format!("strptime(FIELD, '{format}') AT TIME ZONE 'UTC'");
     match number {
+        // These ranges have 8, 12 and 14 digits.
         1900e4..2100e4 => from_digits("%Y%m%d"),
         1900e8..2100e8 => from_digits("%Y%m%d%H%M"),
         1900e10..2100e10 => from_digits("%Y%m%d%H%M%S"),

@@ -1,8 +1,8 @@
 //! The writes that make a map follow an update of an upstream row (protocol rule 97).
 //!
-//! A source takes only the rows that pass its `where`, so the effect depends on both the old and the new row.
-//! A *state map* mirrors the upstream table. An *event map* keeps each row as it was first written, except
-//! for its labels, the columns whose values become known later.
+//! A source connector takes only the rows that pass its filter, `where`, so the effect depends on both the
+//! old and the new row. A *state map* mirrors the upstream table. An *event map* keeps each row as it was
+//! first written, except for its labels, the columns whose values become known later.
 //!
 //! | the row | state map | event map |
 //! |---|---|---|
@@ -25,7 +25,8 @@ impl Mapping {
     pub(super) fn update(&self, metadata: &Metadata<'_>, old: Old<'_>, new: &dyn Fields) -> Writes {
         // The old row does not matter in two cases. If the key reads `@id`, which is unique to each record,
         // every change is a row of its own. And a source that only sets columns has nothing to undo at the
-        // old row, unless it takes labels back.
+        // old row, unless it takes labels back: it resets the labels that an upstream row has set when that
+        // row goes away.
         let has_stable_key = self.key.operands().iter().all(|operand| operand.part() != Part::Id);
         let only_sets_columns = !self.is_put() && self.deletes != DeleteEffect::TakesLabelsBack;
         if !has_stable_key || only_sets_columns {

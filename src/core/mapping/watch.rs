@@ -1,8 +1,8 @@
 //! Warns about the fields that a source reads, but that its records never have or no longer have.
 //!
-//! A misspelt or renamed field often causes no error: its column is simply null. So the mapping notes, for
-//! each such field and each record, whether the field had a value. From the *gaps*, the runs of records
-//! without a value, [`FieldWatch::warnings`] derives two warnings for the source's status: a field is
+//! A misspelt or renamed field often causes no error: its column is simply null. So the source connector
+//! notes, for each such field and each record, whether the field had a value. From the *gaps*, the runs of
+//! records without a value, [`FieldWatch::warnings`] derives two warnings for the source's status: a field is
 //! *missing* if no record has had it, and has *stopped* if the present gap is implausibly long.
 //!
 //! A field counts only where it is read. So in a topic of several kinds of records, those that `where` drops,
@@ -213,6 +213,7 @@ impl Gaps {
             return false;
         }
 
+        // `(values + closed) / values` is the mean distance between two values, in records.
         let limit_if_sparse = Self::MEAN_DISTANCES * (values + closed) / values;
         let limit_if_bursty = 2 * longest;
         open >= Self::MIN_GAP.max(limit_if_sparse).max(limit_if_bursty)

@@ -1,4 +1,5 @@
-//! Builds the put, the update or the removal that a source's record stands for.
+//! Builds the put, the update or the removal that a source connector's record stands for, unless the source's
+//! filter, `where`, drops the record.
 //!
 //! Each column is evaluated on the record, and packed into a row. Most of the rules here concern a column
 //! that gets no value from the record, as its [`Basis`] tells:
@@ -222,6 +223,7 @@ impl<'a> Record<'a> {
             Basis::Absent(lacked) | Basis::Default(lacked @ Operand { is_optional: false, .. })
                 if model_inputs.contains(&index) =>
             {
+                // The closure says that every input of the model is present, except this column.
                 (require_inputs(schema, model_inputs, |input, _| input != index), lacked)
             }
             _ => return Ok(()),
@@ -270,7 +272,7 @@ impl<'a> Record<'a> {
         Ok(Decoded { has_time_in_1970, ..self.decoded(key, RecordOp::Update(Box::new(patch))) })
     }
 
-    /// The index and the provenance of each column that the source writes.
+    /// The index of each column that the source writes, with the path or expression that gives its value.
     fn extractors(&self) -> impl Iterator<Item = (usize, &'a Extractor)> {
         self.mapping
             .columns

@@ -66,10 +66,11 @@ pub enum KeyAdmission {
     /// All requests, while the answers take less than three quarters of the share.
     #[default]
     All,
-    /// Only numbered requests. The rest of the share is kept for their clients, which acknowledge their
-    /// answers and so take little of it.
+    /// Only numbered requests, whose clients acknowledge the answers that they have received. Those answers
+    /// are dropped early and take little memory, so the rest of the share is kept for such clients.
     Numbered,
-    /// Only requests that acknowledge an earlier answer, which their own then replaces. The share is full.
+    /// Only requests that acknowledge an earlier answer, so that their own answer takes its place. The share
+    /// is full.
     Replacing,
     /// No requests. The share is exceeded, because longer answers have replaced shorter ones.
     Closed,

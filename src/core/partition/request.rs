@@ -37,8 +37,8 @@ pub struct Request {
     pub deadline_us: Option<u64>,
     /// The order relative to other writes of its client.
     pub precedence: Precedence,
-    /// The row's ranks among the rows of its batch that share a window state with it. Rows with higher ranks
-    /// wait until the request has either used or skipped each of these (rule 93).
+    /// The row's ranks among the rows of its batch that count for the same entity's rolling features. Rows
+    /// with higher ranks wait until the request has either used or skipped each of these (rule 93).
     pub ranks: Vec<BatchRank>,
 }
 
@@ -115,7 +115,8 @@ pub enum Op {
         /// The time to live, counted from now. With `None`, the row never expires.
         ttl: Option<Ttl>,
     },
-    /// Reads the features of the entity that is the key's affinity.
+    /// Reads the features of the entity, such as a card, that the key names by its affinity (the part of a
+    /// key that chooses its partition).
     Features {
         /// The event time at which the windows end. `None` means now.
         at: Option<Timestamp>,
@@ -173,8 +174,8 @@ pub struct Outcome {
     pub version: Option<RowVersion>,
     /// The row before the operation, if it was requested and there was one.
     pub old: Option<Record>,
-    /// The row as committed, with its scores and their lineage. Present if it holds values that the client
-    /// did not send: in a map with bindings, and after an update.
+    /// The row as committed, with its scores and the models that they come from. Present if it holds values
+    /// that the client did not send: in a map whose rows are scored, and after an update.
     pub record: Option<Record>,
     /// The row came too late to get rolling features: in this write, or in the first one of a row that it
     /// overwrote.
@@ -213,8 +214,8 @@ impl Outcome {
         self.value.as_deref().map_or("null", String::as_str)
     }
 
-    /// Whether a purge has reduced the written row to its scores and decisions (rule 96). Such a row has the
-    /// version 0.
+    /// Whether a purge, which removes erased data from kept answers, has reduced the written row to its
+    /// scores and decisions (rule 96). Such a row has the version 0.
     pub fn has_only_scores(&self) -> bool {
         self.version.is_some() && self.record.as_ref().is_some_and(|row| row.row_version() == RowVersion(0))
     }

@@ -118,7 +118,8 @@ impl Accumulator {
         }
     }
 
-    /// The cost of one call of [`add`](Self::add), in the steps of a `StepBudget`.
+    /// The cost of one call of [`add`](Self::add), in *steps*: the unit of work by which a query limits the
+    /// time that it runs without yielding.
     pub(super) fn steps(&self) -> u64 {
         match self {
             Accumulator::Distinct(_) | Accumulator::Texts(_) => 200,

@@ -2,7 +2,7 @@
 //!
 //! Each node compiles the query by itself, and all must arrive at the same plan. So the values that could
 //! differ between them travel with the query as [`Arguments`]. The [`Context`] resolves the names of models
-//! and bindings.
+//! and of bindings, which tie a model to a map and store its scores there.
 
 use std::sync::Arc;
 

@@ -50,7 +50,8 @@ pub fn explain(plan: &Plan, map: Option<&Map>, partition_count: u16) -> (Vec<Col
     Batch::of_texts(["step", "detail"], rows)
 }
 
-/// The name and the detail of the step that reads the rows.
+/// The name and the detail of the step that reads the rows. An *affinity* is the part of a key that chooses
+/// its partition, and names an entity such as a card.
 fn read_step(access: &Access, map: &Map, partition_count: u16) -> (&'static str, String) {
     let partitions = format!("{} of {partition_count} partitions", access.partitions(partition_count).len());
     match access {

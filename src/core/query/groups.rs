@@ -20,7 +20,8 @@ use super::{accumulator::Accumulator, sorter::push_key, values::with_normalized}
 /// The memory of a group beyond its key and accumulators: its share of a table or tree, and the allocator's
 /// rounding.
 const GROUP_BYTES: usize = 112;
-/// The cost of finding a row's group, in the steps of a `StepBudget`.
+/// The cost of finding a row's group, in *steps*: the unit of work by which a query limits the time that it
+/// runs without yielding.
 const LOOKUP_STEPS: u64 = 40;
 
 /// One group, with an accumulator for each aggregate of the query.

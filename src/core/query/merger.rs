@@ -110,8 +110,8 @@ impl Merger {
         Ok(batch)
     }
 
-    /// Finishes groups and moves them to the sorter, for one time slice. Without `ORDER BY` they go there
-    /// too, and all tie.
+    /// Finishes groups and moves them to the sorter, until it has done the work of one time slice, which is
+    /// counted in steps. Without `ORDER BY` the groups go there too, and all tie.
     fn finish_groups(&mut self) -> Result<()> {
         let select = self.plan.select();
         let Some(grouping) = &select.grouping else { return Ok(()) };

@@ -8,7 +8,10 @@
 //! passes the rows with their predictions to [`Plan::add_candidate`].
 //!
 //! An *attachment* is a value that expressions read although it is no column of the row: a prediction, or the
-//! model version that has scored the row (`__model.BINDING`).
+//! model version that has scored the row (`__model.BINDING`, where a *binding* ties a model to the map).
+//!
+//! Work is counted in *steps*, and charged to a [`StepBudget`] of the caller, which bounds the time for a
+//! page.
 
 use std::{collections::VecDeque, sync::Arc};
 

@@ -1,8 +1,8 @@
 //! A call of `predict('model', 'output', feature => expression, ..)` in a query, compiled for one version of
 //! its model.
 //!
-//! The call is planned like a binding with a single score, so the node can run it as it runs any model. The
-//! score becomes a value in the query, and is not stored.
+//! The call is planned like a *binding*, which scores the rows of a map as they are written, so the node can
+//! run it as it runs any model. Its single score becomes a value in the query, and is not stored.
 
 use std::sync::Arc;
 

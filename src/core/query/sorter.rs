@@ -17,7 +17,8 @@ use super::values::{project, with_normalized};
 
 /// The memory of a row beyond its bytes and its key: its share of a tree node, and the allocator's rounding.
 const ENTRY_BYTES: usize = 96;
-/// The cost of inserting a row, in the steps of a `StepBudget`.
+/// The cost of inserting a row, in *steps*: the unit of work by which a query limits the time that it runs
+/// without yielding.
 const INSERT_STEPS: u64 = 300;
 const ASCENDING: Direction = Direction { is_descending: false, nulls_first: false };
 

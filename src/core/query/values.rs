@@ -1,8 +1,8 @@
 //! Evaluates the expressions of a query for one row or group: as keys and arguments of aggregates, or as
 //! columns of the result.
 //!
-//! Each byte that is copied is charged as one step to the row's budget of work, which thus also bounds the
-//! memory that one row can add.
+//! Each row has a budget of work, which is counted in *steps*. Each byte that is copied costs one step, so
+//! the budget also bounds the memory that one row can add.
 
 use embergrid_base::row::{Kind, MAX_ROW_BYTES, Scalar, tuple};
 use embergrid_definitions::expr::{Expr, RowInput, Select};
@@ -37,7 +37,8 @@ pub(super) fn with_normalized<T>(
     })
 }
 
-/// Evaluates the select list, and returns the row of the result as a tuple.
+/// Evaluates the select list, and returns the row of the result as a *tuple*: its values one after another,
+/// each with its type.
 pub(super) fn project(select: &Select, row_input: &RowInput<'_>) -> Result<Vec<u8>> {
     // A number takes nine bytes, so a row of numbers fits without growing.
     let mut row = Vec::with_capacity(12 * select.outputs.len());

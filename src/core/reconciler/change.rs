@@ -43,7 +43,8 @@ pub trait TupleChange {
     /// The number of the change in its transaction, counted from 0.
     fn number(&self) -> u64;
 
-    /// Whether its records are sent to the map. If not, the change is left to a snapshot of the table.
+    /// Whether its records are sent to the map. They are not if a snapshot of the table (a full read of its
+    /// rows) brings the change instead.
     fn is_applied(&self) -> bool;
 
     /// The offset of its removal or of its write.

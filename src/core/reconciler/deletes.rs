@@ -31,9 +31,9 @@ use super::Buffer;
 const FANOUT: usize = 4;
 /// The position of [`Entry::row`] in an entry.
 const ROW_AT: usize = 8 * FANOUT;
-/// The position of [`Cause::removal`] in an entry.
+/// The position of [`Cause::removal`] in an entry, after `row` and `change`.
 const REMOVAL_AT: usize = ROW_AT + 16;
-/// The size of an entry without its key.
+/// The size of an entry without its key. The 29 bytes are the fields from `row` to the key's length.
 const HEADER_BYTES: usize = ROW_AT + 29;
 
 /// A hash that identifies a row of the upstream table. Several rows may have one key in the map, for example
@@ -130,8 +130,8 @@ impl<B: Buffer> Deletes<B> {
 
     /// Notes that the row `new` is written under a key, which cancels a held removal.
     ///
-    /// Given the number of the `change`, the write is remembered even if the key has no entry. A later delete
-    /// of the row that had the key before then leaves it alone.
+    /// If the number of the `change` is given, the write is remembered even if the key has no entry. So if
+    /// another row had the key before and is deleted later, that delete does not remove the new row.
     pub(super) fn cancel(&mut self, key: &Key, new: RowId, change: Option<u64>) -> io::Result<()> {
         match (self.find(key)?, change) {
             (StoredRow::Found { at: position, .. }, _) => self.set_row(position, Some(new)),

@@ -15,7 +15,8 @@
 //!
 //! The PostgreSQL source and the simulator both run this code. Its only I/O goes through the [`Buffer`] that
 //! they give it. Below, `where` is the source's filter, and a *dead letter* is a record that is refused and
-//! set aside.
+//! set aside. A change is *left to a snapshot* if a full read of the table brings its effect, so that its own
+//! records are not sent.
 //!
 //! | module | subject |
 //! |---|---|
@@ -66,9 +67,10 @@ pub struct Reconciler<I, B> {
     pub queue: Queue<I>,
     deletes: Deletes<B>,
     /// Whether an update supersedes the earlier versions of its row. It does not if the source only sets
-    /// columns, or reads `@id`, with which each change stands for itself.
+    /// columns, or reads `@id`, the unique name of a record, with which each change stands for itself.
     holds_updates: bool,
-    /// Whether inserts wait for such updates too, because the first write of an event fixes its values.
+    /// Whether inserts wait for such updates too. They do in an event map, where the first write of a row
+    /// fixes its values.
     holds_inserts: bool,
     /// Whether several rows of the table may have one key in the map. A delete must then leave the key alone
     /// if another row has taken it.
@@ -117,8 +119,8 @@ impl<I: Mapped, B: Buffer> Reconciler<I, B> {
         Ok(())
     }
 
-    /// Handles the update of a row. `old` is absent if the table discloses only changed keys, and the key is
-    /// the same.
+    /// Handles the update of a row. `old` is `None` if the key is unchanged and the table logs old rows only
+    /// when their key changes.
     pub fn update<C: TupleChange<Item = I>>(
         &mut self,
         change: &C,

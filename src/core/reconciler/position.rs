@@ -1,7 +1,7 @@
 //! The offsets of the records in PostgreSQL's replication stream.
 //!
-//! A partition skips a record that is not after the last one that it has applied. So offsets must rise, and a
-//! record must get the same offset whenever the stream is read.
+//! Each partition of the map that the stream is written to skips a record that is not after the last one that
+//! it has applied. So offsets must rise, and a record must get the same offset whenever the stream is read.
 //!
 //! An offset is a pair: the LSN (the position in PostgreSQL's log) of the transaction's commit, and an index
 //! within the transaction, counted from 1. `(L, 0)` is the place before every transaction that commits at or
@@ -21,7 +21,7 @@ pub enum Step {
 
 /// The number of indices that each change takes.
 const STEPS: u64 = Step::Write as u64;
-/// More changes than any transaction has.
+/// More changes than any transaction has. Held deletes are numbered from here on.
 const CHANGES: u64 = 1 << 48;
 
 /// The offset of a step of the change with this number, counted from 0.

@@ -59,7 +59,8 @@ impl<I: Mapped> Queue<I> {
         let final_count = self.items.partition_point(|item| item.offset() < first_held);
         let final_items = self.items.drain(..final_count).collect();
 
-        // If the stream has started again within a transaction, the first held version may be before `start`.
+        // The caller has everything before the first held record. An index is at least 1, so the subtraction
+        // is safe. If the stream has started again within a transaction, that record may be before `start`.
         let before_held = Offset { minor: first_held.minor - 1, ..first_held };
         (final_items, self.start.max(before_held))
     }

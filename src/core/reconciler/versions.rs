@@ -131,7 +131,8 @@ fn settle(versions: &[Version], items: &mut [impl Mapped]) {
         if version.transition == Transition::Filter {
             continue;
         }
-        // The queue lacks a record that was read before, or whose change is left to a snapshot.
+        // The queue lacks a record that was read before, or whose change a snapshot of the table brings
+        // instead.
         let Ok(index) = items.binary_search_by_key(&version.offset, Mapped::offset) else { continue };
         let item = &mut items[index];
 

@@ -1,9 +1,10 @@
 //! The log's bookkeeping for one partition: the kinds of its records, their chain, and the segments that it
 //! needs.
 //!
-//! All partitions of a node share one write-ahead log. The records of one partition form a *chain*, a linked
-//! list in which each record has the address ([`Lsn`]) of the one before. A chain can only be followed
-//! backwards, so [`Chain`] keeps a sparse index from which a reader of old entries starts near its goal.
+//! All partitions of a node share one write-ahead log, in files called *segments*. The records of one
+//! partition form a *chain*, a linked list in which each record has the address ([`Lsn`]) of the one before.
+//! A chain can only be followed backwards, so [`Chain`] keeps a sparse index from which a reader of old
+//! entries starts near its goal.
 
 use std::{collections::VecDeque, ops::Range};
 
@@ -90,7 +91,8 @@ pub(super) struct Slot {
     pub(super) last_commit: Lsn,
     /// The number of its snapshots that are taken, but not written yet.
     pub(super) saving: u32,
-    /// The last purge of erased data that all of those snapshots have applied.
+    /// The last purge that all of those snapshots have applied. A purge deletes erased data from the disk,
+    /// and is named by the catalog version that began it.
     pub(super) saving_purged: CatalogVersion,
     /// The last purge that its replica has applied.
     pub(super) purged: CatalogVersion,

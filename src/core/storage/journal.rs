@@ -1,4 +1,4 @@
-//! Connects one worker with the node's write-ahead log.
+//! Connects one worker, which owns some of the node's replicas, with the node's write-ahead log.
 //!
 //! The worker's replicas ask for [`DiskWrite`]s, and acknowledge an entry only when a [`Receipt`] says that
 //! the log has it. In every tick, [`Journal::commit`] appends their records with one write, and hands back
@@ -66,9 +66,9 @@ impl Journal {
         worker: &mut Worker,
         effects: &mut Vec<Effect>,
     ) {
-        // The snapshot must have exactly the entries that the log has, so all writes are logged first. A
-        // replica that has appended entries since its last tick has a deadline that is due, so the tick lets
-        // `write` find it.
+        // The snapshot must have exactly the entries that the log has, so all writes are logged first.
+        // `write` sees only the replicas that have taken an input. One with unlogged entries has a deadline
+        // that is due, so it takes this `Tick`.
         worker.handle(now, Input::Tick, effects);
         self.write(worker);
 
@@ -110,7 +110,8 @@ impl OpenWrites {
             DiskWrite::Committed(seq) => log.append(partition, &Logged::Committed(seq))?,
             DiskWrite::Purged(purge) => log.slot(partition).purged = purge,
             DiskWrite::Begin(start) => {
-                // The chain starts from an empty replica, so an older snapshot is obsolete.
+                // The partition's records begin again from an empty replica, so an older snapshot is
+                // obsolete.
                 log.append(partition, &Logged::Begin(start))?;
                 tasks.push(Task::remove(partition));
             }

@@ -1,8 +1,8 @@
 //! The end of a node's write-ahead log, where the records of all its partitions are appended.
 //!
 //! [`Log::append`] encodes a record into a buffer, and links it to the previous record of its partition:
-//! these records form the partition's *chain*. [`Log::flush`] writes the buffer to the open segment. Syncing
-//! is left to [`Storage`](super::Storage).
+//! these records form the partition's *chain*. [`Log::flush`] writes the buffer to the open *segment*, the
+//! newest file of the log. Syncing is left to [`Storage`](super::Storage).
 
 use std::io;
 

@@ -35,8 +35,9 @@ pub(super) struct Manifest {
     /// The segments that damaged partitions would need after a repair.
     pub(super) held: Range<u32>,
     pub(super) snapshots: BTreeMap<PartitionId, Saved>,
-    /// The last purge of erased data that was enforced. Bytes that recovery cannot read count as entries of
-    /// this catalog version, so the next purge deletes them.
+    /// The last *purge* that was enforced. A purge removes erased data, by deleting the files with entries
+    /// from before some catalog version. Bytes that recovery cannot read count as entries of this version, so
+    /// the next purge deletes them.
     pub(super) enforced: CatalogVersion,
 }
 

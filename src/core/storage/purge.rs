@@ -1,13 +1,16 @@
 //! Purges on disk: deleting the log segments and snapshots that may still contain erased data (protocol rule
 //! 96).
 //!
-//! A purge is identified by the catalog version that *begins* it. Every log entry carries its catalog
-//! version, so the entries of lower versions have to go. At first, a node only seals its open segment. After
-//! a grace period, in which subscribers can read on, the purge is *enforced*: the node renews its older
-//! snapshots, and deletes the log up to the last segment with such an entry.
+//! An erasure removes the rows of an entity, such as one customer, but older files still have them. A *purge*
+//! deletes those files. It is identified by the catalog version that *begins* it. Every log entry carries its
+//! catalog version, so the entries of lower versions have to go. At first, a node only *seals* its open
+//! segment, so that the log continues in a new file. After a grace period, in which subscribers can read on,
+//! the purge is *enforced*: the node renews its older snapshots, and deletes the log up to the last segment
+//! with such an entry.
 //!
-//! The manifest records the age of each file's contents, as a catalog version. All work follows from
-//! comparing that with the catalog, so a purge needs no record of its progress, and goes on after a restart.
+//! The manifest, which lists the files, records the age of each file's contents as a catalog version. All
+//! work follows from comparing that with the catalog, so a purge needs no record of its progress, and goes on
+//! after a restart.
 
 use std::io;
 
@@ -15,7 +18,8 @@ use embergrid_types::{CatalogVersion, PartitionId, Timestamp};
 
 use super::{File, Storage};
 
-/// The lowest catalog version in a segment without entries. No purge is later.
+/// Stands for the lowest catalog version of a segment that has no entries. It is above every purge, so none
+/// has to delete the segment.
 pub(super) const NO_ENTRY: CatalogVersion = CatalogVersion(u64::MAX);
 /// Rate limit: the most segments that purges seal within one grace period.
 const SEALS_PER_GRACE: u64 = 16;

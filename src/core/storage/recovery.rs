@@ -6,8 +6,9 @@
 //! entries after a loss of power, or is damaged. The evidence is the *manifest*, which lists the log segments
 //! and snapshots that must exist, and the *watermark*, a file that records how far the log was synced.
 //!
-//! No file is changed until the control group has recorded the result, so a crash during a recovery leads to
-//! the same recovery again. The records themselves are applied in `redo.rs`.
+//! No file is changed until the control group (the Raft group that keeps the cluster's metadata) has recorded
+//! the result, so a crash during a recovery leads to the same recovery again. The records themselves are
+//! applied in `redo.rs`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -44,7 +45,8 @@ pub struct Recovery {
     pub(super) files: BTreeMap<File, u64>,
     /// The files that another node has written. They count as damaged, and are not read.
     pub(super) foreign: BTreeSet<File>,
-    /// The manifest, brought up to date in memory: every segment that exists is sealed in it.
+    /// The manifest, brought up to date in memory: every segment that exists is *sealed* in it, which gives
+    /// it a final length.
     pub(super) manifest: Manifest,
     /// The integrity of the replicas in which no damage is found; `None` if the directory is new.
     pub(super) integrity: Option<Integrity>,
@@ -123,8 +125,9 @@ impl Recovery {
                         _ => 0,
                     };
 
-                    // Unreadable bytes may hide old entries. They count as entries of the last enforced
-                    // purge, so that the next purge deletes the segment.
+                    // A purge deletes the segments with entries from before an erasure of data. Unreadable
+                    // bytes may hide such entries. They count as entries of the last enforced purge, so that
+                    // the next purge deletes the segment.
                     let oldest = if Mutant::PurgeSkipsRecoveredSegment.is_on() {
                         NO_ENTRY
                     } else {
@@ -222,8 +225,9 @@ impl Recovery {
     /// Ends the recovery, and continues the log in a new segment. Call it once the control group has recorded
     /// the inventory. `partitions` is the number of partitions in the cluster.
     pub fn finish(self, on_disk: &mut RecoveredState, partitions: u16) -> Result<Storage> {
-        // The new segment follows all known ones. Without a manifest, snapshots may know of later segments
-        // than the directory has, and the next recovery would skip new records that lie before their cuts.
+        // The new segment follows all known ones. A snapshot covers the log up to an address, its *cut*.
+        // Without a manifest, a cut may lie in a later segment than the directory has, and the next recovery
+        // would skip the new records before it.
         let cuts = on_disk.replicas.values().map(|replica| replica.complete_before.segment());
         let new_segment = self.manifest.segments.keys().copied().chain(cuts).max().unwrap_or(0) + 1;
         let first_needed = self.manifest.needed_segments().next().map_or(new_segment, |(number, _)| number);

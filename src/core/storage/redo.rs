@@ -212,7 +212,8 @@ impl Redo<'_> {
             return Ok(());
         }
 
-        // Every segment that exists is sealed by now, so an unsealed one is missing, and of unknown length.
+        // Recovery has sealed every segment that exists, by recording its length. So an unsealed one is
+        // missing, and of unknown length.
         let expected_length = sealed.map_or(Lsn::MAX_OFFSET, |sealed| sealed.bytes);
         let length = recovery.files.get(&file).map_or(0, |length| expected_length.min(*length));
 

@@ -144,6 +144,7 @@ impl Storage {
                 }
 
                 for slot in &mut self.log.lock().slots {
+                    // The pin is the first record of the log that the partition's recovery needs.
                     let needs_segment = slot.pin.is_some_and(|pin| pin.segment() <= number);
                     if needs_segment && slot.saving == 0 {
                         slot.is_due = true;

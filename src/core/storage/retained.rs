@@ -24,8 +24,8 @@ impl Storage {
             let mut span = self.read_span(partition, after);
             let Some(newest_seq) = span.first().map(|newest| newest.position.seq) else { break };
 
-            // Entries from before a purge of erased data may still be here, but must not reach the disk of a
-            // learner.
+            // A purge removes erased data, by dropping all entries from before a catalog version. Some may
+            // still be here, but must not reach the disk of a learner. `view` is an entry's catalog version.
             span.retain(|entry| entry.view >= purged);
 
             // A gap is allowed only before the first entry, and only if the range permits it.

@@ -86,7 +86,8 @@ impl<'a> SegmentReader<'a> {
         }
     }
 
-    /// The lowest catalog version of the entries that can be read.
+    /// The lowest catalog version of the entries that can be read. It tells whether the segment predates an
+    /// erasure of data, and so has to be deleted.
     pub(super) fn oldest_entry(&mut self) -> io::Result<CatalogVersion> {
         let mut from = FIRST_OFFSET;
         let mut oldest = NO_ENTRY;

@@ -51,7 +51,8 @@ pub(super) struct Head {
     pub(super) chain: Chain,
     /// The entries that were logged, but not yet committed.
     tail: Vec<Arc<Entry>>,
-    /// The last purge of erased data that the snapshot has applied.
+    /// The last *purge* that the snapshot has applied. A purge removes erased data, so it replaces all older
+    /// snapshots.
     purged: CatalogVersion,
 }
 
@@ -151,8 +152,9 @@ impl Storage {
             return Some(partition);
         }
 
-        // Then the one that pins the oldest segment, if that is to be purged or the log from there on is too
-        // long. A partition that was not written since its snapshot pins no segment.
+        // Then the one that *pins* the oldest segment, by needing it for its recovery. It is due if that
+        // segment is to be purged, or the log from there on is too long. A partition that was not written
+        // since its snapshot pins no segment.
         let (pin, partition) = oldest_pin?;
         let free_bytes = self.disk.space().ok()?.free;
         let manifest = self.manifest.lock();

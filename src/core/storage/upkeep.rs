@@ -1,9 +1,9 @@
 //! Bounds the disk space of the write-ahead log, by taking its segments through their life cycle.
 //!
-//! The open segment is *sealed* when it is long enough, and the log continues in the next one. A sealed
-//! segment is *released* once snapshots cover all its records, so that recovery no longer reads it. It is
-//! then still kept for subscribers that are behind, and *deleted* when its retention ends, space gets scarce,
-//! or a purge of erased data requires it.
+//! The log is a sequence of files, its *segments*. The open segment is *sealed* when it is long enough, and
+//! the log continues in the next one. A sealed segment is *released* once snapshots cover all its records, so
+//! that recovery no longer reads it. It is then still kept for subscribers that are behind, and *deleted*
+//! when its retention ends, space gets scarce, or a *purge* has to remove erased data that it may contain.
 
 use std::io;
 
@@ -93,6 +93,8 @@ impl Storage {
     /// Records that recovery no longer needs the segments which snapshots have covered.
     fn release_segments(&self) -> io::Result<()> {
         let log = self.log.lock();
+        // A partition's pin is the first record that its recovery needs. Damaged partitions hold further
+        // segments, for their repair.
         let oldest_needed = log.slots.iter().filter_map(|slot| slot.pin).fold(log.written, Lsn::min);
         let held = held_by(&log.slots);
         drop(log);

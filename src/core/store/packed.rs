@@ -40,7 +40,8 @@ pub(super) fn check(bytes: &[u8]) -> Result<(), Malformed> {
     let (version, rest) = rest.split_at_checked(version_len).ok_or(Malformed)?;
     let (key, mut rest) = rest.split_at_checked(key_len).ok_or(Malformed)?;
 
-    // The lineage and the expiry time are found from the back. The bytes in between are the value.
+    // The lineage (the provenance of the row's scores) and the expiry time are found from the back. The bytes
+    // in between are the value.
     let by_job = flags & BY_JOB != 0;
     if flags & LINEAGE != 0 {
         rest = strip_lineage(rest, by_job).ok_or(Malformed)?;
@@ -68,7 +69,8 @@ fn strip_lineage(bytes: &[u8], by_job: bool) -> Option<&[u8]> {
     let (before, packed) = PackedLineage::split(bytes, by_job)?;
     let unpacked: SmallVec<[Lineage<'_>; 2]> = packed.unpack().collect();
 
-    // Entries have only one encoding, so only a lineage with notes has to be packed again and compared.
+    // Entries have only one encoding, so only a lineage with notes has to be packed again and compared. One
+    // without notes has its entries and one byte for their count.
     let has_only_entries = bytes.len() - before.len() == lineage::entries_bytes(unpacked.len(), by_job) + 1;
     let is_canonical = has_only_entries || bytes.get(before.len()..) == Some(&lineage::pack(&unpacked));
 

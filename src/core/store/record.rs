@@ -1,8 +1,9 @@
 //! A stored row, packed into a single allocation behind a handle of eight bytes.
 //!
-//! A [`Record`] holds a row's key and value with its version, its expiry time and the lineage of its scores.
-//! The store keeps these bytes, and replicas send them to each other as they are. [`Parts`] is the unpacked
-//! form, from which a record is built. Sizes are in bytes, and numbers are little-endian:
+//! A [`Record`] holds a row's key and value with its version, its expiry time and the *lineage* of its
+//! scores: for each binding (a model that scores the map), the version that computed them. The store keeps
+//! these bytes, and replicas send them to each other as they are. [`Parts`] is the unpacked form, from which
+//! a record is built. Sizes are in bytes, and numbers are little-endian:
 //!
 //! ```text
 //! flags (1)         bits 0..=2: the size of the row version, less one
@@ -120,7 +121,7 @@ impl Record {
         Record::with_version(key, value, RowVersion(0))
     }
 
-    /// Packs a key, a value and a version alone, such as a position.
+    /// Packs a key, a value and a version alone, without expiry or scores.
     #[inline]
     pub(crate) fn with_version(key: &[u8], value: &[u8], row_version: RowVersion) -> Record {
         Record::pack(&Parts { row_version, ..Parts::of(key, value) })

@@ -6,9 +6,9 @@
 //!   sequence of the source's records) that have put the row. A *resync* reads the whole upstream table again
 //!   through a new split, and then removes the rows that still have the tag of an older one (protocol rule
 //!   98).
-//! - In an *event map*, a resync removes nothing. There the tag holds the position, in the upstream
-//!   database's log, of the last change to the row's labels, so that an earlier change that is read again can
-//!   be skipped (protocol rule 97).
+//! - In an *event map*, whose rows are fixed by their first write except for their labels, a resync removes
+//!   nothing. There the tag holds the position, in the upstream database's log, of the last change to the
+//!   row's labels, so that an earlier change that is read again can be skipped (protocol rule 97).
 //!
 //! Both forms keep only the low bits of their numbers, which therefore wrap around. They are compared by
 //! serial number arithmetic (RFC 1982): a number is earlier than those that are less than half the range

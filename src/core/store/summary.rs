@@ -20,7 +20,7 @@ pub(super) struct Summary {
     /// For each shard, a lower bound of the expiry times of its rows, in milliseconds since the Unix epoch.
     /// Removing the earliest row leaves the bound too low, until a scan corrects it.
     earliest_expiry: [AtomicI64; SHARDS],
-    /// The number of rows that lack a score or its reasons.
+    /// The number of rows that lack a score or its reasons, the features that have moved it most.
     incomplete_rows: AtomicU64,
 }
 

@@ -1,8 +1,9 @@
 //! Read access to one table, for queries and jobs.
 //!
 //! [`Reader::read_table`] lets its caller make any number of reads in one map of a partition, and checks the
-//! primary's lease once for all of them. Unlike [`Reader::read`], these reads do not count as uses of the
-//! rows. So a query protects no row from eviction, or from expiring after the map's `max_idle`.
+//! primary's *lease*, its time-limited right to serve, once for all of them. Unlike [`Reader::read`], these
+//! reads do not count as uses of the rows. So a query protects no row from eviction, or from expiring after
+//! the map's `max_idle`.
 
 use std::sync::Arc;
 

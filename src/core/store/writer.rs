@@ -1,8 +1,8 @@
 //! The store's single writer, through which a replica applies committed log entries to its rows.
 //!
-//! The store has a table for each map, and *hidden* tables for the grid's own state, such as window states
-//! and the watermarks of sources. The writer creates and drops these tables, and changes their rows. Its own
-//! reads check no lease.
+//! The store has a table for each map, and *hidden* tables for the grid's own state, such as the summaries
+//! behind rolling features and the progress of source connectors. The writer creates and drops these tables,
+//! and changes their rows. Its own reads check no lease.
 //!
 //! It also makes the [`Reader`]s for other threads, and publishes the lease that they check: the time until
 //! which this replica may serve as the primary. There is a new lease for each *tenure*, an uninterrupted
@@ -255,7 +255,8 @@ impl Writer {
         self.change(map, |table| drop(table.remove(hash, key)));
     }
 
-    /// Removes the events of an outbox whose version is at most `upto`.
+    /// Removes the events whose version is at most `upto` from an *outbox*, the queue of events for other
+    /// partitions.
     pub fn trim(&mut self, outbox: MapId, upto: RowVersion) {
         self.change(outbox, |table| table.trim(upto));
     }
@@ -265,9 +266,11 @@ impl Writer {
     fn change(&mut self, map: MapId, change: impl FnOnce(&Table)) {
         let table = match self.tables.get(&map) {
             Some(table) => table,
-            // A map has a hidden table for its delivery watermarks and the times of its expired events. A map
-            // without rolling features gets that table only with its first record.
+            // A map has a hidden table for its delivery watermarks (the last events that it has received from
+            // other partitions) and the times of its expired events. A map without rolling features gets that
+            // table only with its first record.
             None if map == map.delivery_watermarks() && self.has(map.owner()) => {
+                // The table needs no index.
                 self.create(&[map], false);
                 &self.tables[&map]
             }

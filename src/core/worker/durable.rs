@@ -74,7 +74,8 @@ impl Worker {
         self.units[self.unit(partition)?].dormant.as_deref()
     }
 
-    /// Whether all replicas and dormant copies of this worker have applied a purge (rule 96).
+    /// Whether all replicas and dormant copies of this worker have applied a purge, which drops the log
+    /// entries from before an erasure of data (rule 96).
     pub fn has_purged(&self, purge: CatalogVersion) -> bool {
         self.units.iter().all(|unit| {
             unit.replica.as_ref().is_none_or(|replica| replica.core.purged() >= purge)
@@ -126,8 +127,8 @@ impl Worker {
         }
     }
 
-    /// Creates the core of a new replica. It begins with the unit's dormant copy if that is usable, and
-    /// otherwise empty.
+    /// Creates the core (the state machine) of a new replica. `unit` is the index of its partition in this
+    /// worker. The replica begins with the dormant copy if that is usable, and otherwise empty.
     pub(super) fn durable_core(
         &mut self,
         now: Now,

@@ -29,7 +29,7 @@ pub enum Effect {
     },
     /// Answer the batch of a source or a job.
     WorkReply(ReplyTo, Result<WorkReply, Error>),
-    /// Compute the reasons for a score. The result must come back as
+    /// Compute the reasons for a score, the features that have moved it most. The result must come back as
     /// [`Input::Explained`](super::Input::Explained), even if it is an error.
     Explain(PartitionId, ReasonsTask),
     /// Compute scores. The result must come back as [`Input::Scored`](super::Input::Scored), as long as the
@@ -58,13 +58,13 @@ pub enum Effect {
     Differ(Difference),
     /// Count an event of this map that is out of order.
     Untimely(Arc<Map>, Untimely),
-    /// Count an irregularity in the enrichment of this map.
+    /// Count an irregularity in computing the derived columns of this map, such as a failed expression.
     Incident(Arc<Map>, Incident),
     /// Count a decision.
     Decided(Decided),
     /// Count a label.
     Labelled(NewLabel),
-    /// Compare the revisions of a binding on this row, if there is time.
+    /// Compare a model's candidate revision with the stable one on this row, if there is time.
     Served(Served),
     /// Count the start of a fill, which copies a partition to a replica on this node.
     Fill(FillKind),

@@ -34,8 +34,8 @@ const BACKGROUND_DIVISOR: u64 = 128;
 #[derive(Debug, Default)]
 pub(super) struct Balances {
     bytes: BTreeMap<NodeId, i64>,
-    /// For each unit, the first entry that was debited in this tick. Its rows and later ones are spared, so
-    /// that a write does not evict its own row.
+    /// For each *unit*, which is one of the worker's partitions, the first entry that was debited in this
+    /// tick. Its rows and later ones are spared, so that a write does not evict its own row.
     debited_from: BTreeMap<usize, Seq>,
     /// The unit that evicts next, round robin.
     cursor: usize,
@@ -85,9 +85,9 @@ impl Balances {
 
     /// Debits an entry that a unit has committed, and that adds `added` bytes.
     ///
-    /// It is debited by what it adds and no more. The operating system gets freed memory back only after
-    /// seconds, so the node may seem full for that long, and a surcharge would let fast writes drain the
-    /// caches meanwhile.
+    /// The debit has no surcharge that would bring the node below its limit faster. The operating system gets
+    /// freed memory back only after seconds, so the node may seem full for that long, and a surcharge would
+    /// let fast writes drain the caches meanwhile.
     pub(super) fn debit(&mut self, unit: usize, core: &Core, seq: Seq, added: usize) {
         if added > 0 {
             self.add(core.configuration(), -(added as i64 + ROW_OVERHEAD));
@@ -117,6 +117,7 @@ impl Balances {
         if lowest > 0 {
             return None;
         }
+        // A balance of 0 is still a debt, so it takes one byte more.
         Some(lowest.unsigned_abs() + 1)
     }
 

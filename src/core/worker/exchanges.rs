@@ -1,5 +1,6 @@
 //! Routes *exchanges*, the messages between the primaries of different partitions (protocol rules 59 to 65).
-//! A write uses them to read context from other partitions, and to deliver its events to them.
+//! A write uses them to read its *context*, such as the recent payments of its merchant, from other
+//! partitions, and to deliver its events to them.
 //!
 //! Exchanges between the worker's own partitions are handled within the tick. Those for another node travel
 //! as [`Traffic::Writes`], on the connection of the *links*, the streams of entries between workers. If a
@@ -179,7 +180,7 @@ impl Worker {
         self.open_envelopes(now, &mut envelopes, effects);
     }
 
-    /// Drains the envelopes into the cores of their target partitions.
+    /// Drains the envelopes into the replicas of their target partitions.
     fn open_envelopes(&mut self, now: Now, envelopes: &mut Vec<Envelope>, effects: &mut Vec<Effect>) {
         let mut envelopes = envelopes.drain(..);
         while envelopes.len() > 0 {

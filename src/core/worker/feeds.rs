@@ -46,7 +46,8 @@ pub(super) struct Feeds {
     inputs: VecDeque<FeedInput>,
     /// The remaining budget for inputs in this tick.
     input_steps: StepBudget,
-    /// The units whose feeds have work, in the order in which they will be served.
+    /// The *units* (indices of this worker's partitions) whose feeds have work, in the order in which they
+    /// will be served.
     pub(super) published: VecDeque<usize>,
     /// The partitions of each subscriber. They include those whose opening waits in `inputs`: if heartbeats
     /// left these out, the subscribers of a busy worker would open them again and again.
@@ -230,6 +231,7 @@ impl Worker {
         if let Some(range) = replica.feed.take_read() {
             effects.push(Effect::ReadLog(LogRead { partition, range, reader: LogReader::Feed }));
         }
+        // `publish` is true if the feed has work, and is not queued yet.
         if replica.publish() {
             self.feeds.published.push_back(unit);
         }

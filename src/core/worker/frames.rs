@@ -109,7 +109,7 @@ impl Worker {
     /// Hands out the messages of a tick. Exchanges may be addressed to this node itself.
     ///
     /// The caller must keep the messages of one kind of traffic in order. It may drop messages when its
-    /// queues are full, because the cores retransmit.
+    /// queues are full, because the replicas retransmit.
     pub fn send(&mut self, mut send: impl FnMut(NodeId, Traffic, PeerMessage)) {
         // Links come first: a frame that overtakes the entries of its partition causes them to be sent again.
         self.send_links(|to, traffic, message| send(to, traffic, PeerMessage::Link(Box::new(message))));
@@ -150,7 +150,8 @@ impl Worker {
 
     pub(super) fn handle_frame(&mut self, now: Now, frame: Frame, effects: &mut Vec<Effect>) {
         match frame.to {
-            // A frame for no replica asks about the copy that this node keeps as a former holder.
+            // A frame for no replica is a *survey*. It asks about the copy of a partition that this node has
+            // kept on disk after its replica was removed.
             JoinId::NOBODY => self.answer_survey(&frame),
             _ => self.tell(now, frame.partition, Input::Frame(frame), effects),
         }

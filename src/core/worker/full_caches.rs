@@ -52,7 +52,8 @@ impl Worker {
             }
             let Some(replica) = &mut self.units[unit].replica else { continue };
 
-            // The rows of this tick are spared, so that a write does not evict its own row.
+            // The rows of this tick, which are the entries after `flushed`, are spared, so that a write does
+            // not evict its own row.
             has_spared_rows |= replica.core.end().seq > replica.flushed;
             let eviction = Eviction { map: Some(map), bytes, spares_from: Seq(replica.flushed.0 + 1) };
             let evicted = replica.core.evict(now, eviction, &mut self.from_core);

@@ -1,5 +1,5 @@
 //! Tracks the nodes that are *full*, which means that they have reached their memory limit, and tells the
-//! worker's replicas.
+//! worker's *cores*, the state machines of its replicas.
 //!
 //! A backup never refuses an entry, so its primary has to know about a full node before it accepts a write
 //! (protocol rule 12). Other nodes report their state in heartbeats. For its own node, the worker compares
@@ -65,6 +65,7 @@ impl Worker {
             nodes.remove(&self.setup.me);
         }
 
+        // Each full node has a balance of evicted against written bytes, from which its policy follows.
         self.balances.keep(&nodes);
         self.evict_for_full_nodes(now, effects);
     }
@@ -84,9 +85,9 @@ impl Worker {
         self.tell_full_partitions(now, effects);
     }
 
-    /// Tells the cores which partitions have an in-sync replica on a node that refuses writes. A primary
-    /// refuses a write that would send an event to such a partition, because the target cannot refuse it
-    /// (rule 65).
+    /// Tells the cores which partitions have an in-sync replica on a node that refuses writes. A write may
+    /// send an event to another partition, which cannot refuse it. So the write itself is refused if that
+    /// partition is among these (rule 65).
     pub(super) fn tell_full_partitions(&mut self, now: Now, effects: &mut Vec<Effect>) {
         if self.full.nodes.is_empty() && !self.full.has_partitions {
             return;

@@ -24,7 +24,7 @@ pub enum Input {
     Job(PartitionId, JobBatch),
     /// The result of an [`Effect::Invoke`](super::Effect::Invoke).
     Invoked(PartitionId, Ticket, Result<ProcessorOutput>),
-    /// Records that a source has read, and the recipient of the reply.
+    /// Records that a source connector has read, and the recipient of the reply.
     Source(PartitionId, ReplyTo, SourceBatch),
     /// The result of an [`Effect::Explain`](super::Effect::Explain): the JSON to store, or a transient
     /// failure.
@@ -37,7 +37,8 @@ pub enum Input {
     Refused(Refused),
     /// A new placement of partitions. Replicas are started and dropped to match it.
     Placement(Arc<Catalog>),
-    /// The maps and bindings, compiled. A version that is not newer than the present one is ignored.
+    /// The maps with their models and rules, compiled from the catalog. A version that is not newer than the
+    /// present one is ignored.
     View(Arc<View>),
     /// The control leader's lease for the partitions that this node holds without a backup. It must come
     /// after the placement by which it was granted: see [`Supervision`](super::supervision::Supervision).

@@ -54,8 +54,8 @@ pub struct Setup {
     pub limits: Limits,
     /// The timeouts and intervals of replication.
     pub timing: Timing,
-    /// The step budget of feeds for evaluating conditions in one tick. Work beyond it is left for later
-    /// ticks.
+    /// The work that the feeds of subscriptions may do in one tick, in steps of about a nanosecond. Work
+    /// beyond it is left for later ticks.
     pub feed_steps: u64,
     /// Whether every entry is reported as [`Effect::Committed`], so that a test can check it.
     pub reports_commits: bool,
@@ -70,11 +70,13 @@ pub struct Worker {
     pub(super) units: Vec<Unit>,
     /// The time at which each unit has to be woken.
     pub(super) deadlines: Deadlines,
-    /// The latest maps and bindings, compiled.
+    /// The latest maps and their bindings (the models and rules that score their rows), compiled.
     pub(super) view: Arc<View>,
     /// The latest placement that this worker has received.
     pub(super) placement: Arc<Catalog>,
+    /// The nodes that have reached their memory limit, or whose disks are full.
     pub(super) full: FullNodes,
+    /// The bytes that evictions have yet to free on each full node.
     pub(super) balances: Balances,
     /// A cache still exceeds its `max_memory`, and the next tick may evict more of it.
     pub(super) has_caches_to_shrink: bool,
@@ -89,9 +91,13 @@ pub struct Worker {
     pub(super) is_durable: bool,
     /// The disk writes of units that have lost their replica.
     pub(super) writes: Vec<(PartitionId, DiskWrite)>,
+    /// The outgoing messages of single replicas.
     pub(super) frames: Frames,
+    /// The replication streams that this worker shares with the workers of other nodes.
     pub(super) links: Links,
+    /// The outgoing messages between different partitions.
     pub(super) router: Router,
+    /// The budget in which writes reserve memory for the long values that they look up in other maps.
     pub(super) lookup_memory: Option<Arc<dyn partition::LookupMemory>>,
     /// The units that have to be flushed at the end of this tick.
     pub(super) touched: Vec<usize>,
@@ -402,7 +408,8 @@ impl Worker {
                 continue;
             }
 
-            // A unit without a replica has a deadline only to repeat its report of a dormant copy.
+            // A unit without a replica has a deadline only to repeat its report of a *dormant* copy, the rows
+            // that the node has kept on disk.
             let placement = self.placement.clone();
             if let Some(configuration) = placement.configuration(self.units[unit].partition) {
                 self.tend_dormant(now, unit, configuration, effects);

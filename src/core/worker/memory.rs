@@ -56,7 +56,8 @@ impl MemoryGauge {
     /// Estimates the bytes that are in use, which may be fewer than are resident.
     fn used(&mut self, sample: Sample) -> u64 {
         // With 322 MiB resident and 200 MiB of rows, removing 50 MiB of rows leaves 272 MiB in use. If the
-        // resident size then falls to 300 MiB, that is the same memory, so the larger resident size counts.
+        // resident size then falls to 300 MiB, the system has got back part of those 50 MiB. They must not be
+        // subtracted twice, so the larger resident size counts.
         let removed = self.baseline.rows.saturating_sub(sample.rows);
         let used = sample.resident.max(self.baseline.resident).saturating_sub(removed);
         if used >= sample.resident {

@@ -1,11 +1,23 @@
-//! A number of bytes for each *unit* of a worker, that is, for each of its partitions. The sum is kept up to
-//! date, because the worker compares it with a limit in every tick.
+//! Counts the memory that a worker's replicas take, for each *unit* (one of the worker's partitions) and in
+//! total.
+//!
+//! The worker has three such counters:
+//! - The bytes of stored rows. When their total reaches the worker's limit, the node counts as full, and
+//!   evicts from caches or refuses writes.
+//! - The part of those bytes that idempotency keys take, which has a limit of its own on each node.
+//! - The bytes of the answers that primaries keep for retried requests. When their total exceeds its limit,
+//!   the unit with the most evicts some.
+//!
+//! A tick, one round of the worker's messages, changes only a few units. The worker reports their new sizes,
+//! and the total is adjusted by the difference, so that checking a limit need not visit every unit.
 
 use std::cmp::Reverse;
 
-/// Bytes by unit.
+/// One of these counters: the bytes of one kind of data in each unit, and their sum.
 pub(super) struct BytesPerUnit {
+    /// The bytes that were last noted, indexed by unit.
     each: Vec<u64>,
+    /// The sum of `each`.
     total: u64,
 }
 
@@ -14,7 +26,7 @@ impl BytesPerUnit {
         BytesPerUnit { each: vec![0; units], total: 0 }
     }
 
-    /// Sets the bytes of a unit.
+    /// Records that a unit now holds `bytes`, in place of its earlier count.
     pub(super) fn note(&mut self, unit: usize, bytes: u64) {
         if let Some(known) = self.each.get_mut(unit) {
             self.total = self.total - *known + bytes;

@@ -30,7 +30,8 @@ impl Worker {
         self.links.keep_nodes(|node| catalog.member(node).is_some());
     }
 
-    /// Applies a configuration to one unit, unless its replica has that or a later one already.
+    /// Applies a configuration to one *unit*, the worker's slot for a partition, unless its replica has that
+    /// or a later one already.
     fn configure(&mut self, now: Now, unit: usize, configuration: &Configuration, effects: &mut Vec<Effect>) {
         let wanted_join = configuration.replica_at(self.setup.me).map(|replica| replica.join);
         let current = self.units[unit].replica.as_ref();
@@ -94,14 +95,15 @@ impl Worker {
         core.set_lookup_memory(self.lookup_memory.clone());
         self.units[unit].replica = Some(Replica::new(join, core, self.is_durable));
 
-        // The new core has missed what the others were told.
+        // The core, which is the new replica's state machine, has missed what the others were told.
         self.drive_core(now, unit, Input::Keys(self.full.keys), effects);
         self.drive_core(now, unit, Input::FullDisks(self.full.disks.clone()), effects);
         self.drive_core(now, unit, Input::Full(self.full.nodes().clone()), effects);
         self.drive_core(now, unit, Input::View(self.view.clone()), effects);
     }
 
-    /// Removes a replica and ends its subscriptions. Its rows may stay as a dormant copy.
+    /// Removes a replica and ends its subscriptions. On a node with a disk, its rows may stay as a *dormant*
+    /// copy, in case the partition needs them again.
     fn drop_replica(&mut self, unit: usize, effects: &mut Vec<Effect>) {
         self.close_feed(unit, effects);
         if let Some(replica) = self.units[unit].replica.take() {
@@ -114,8 +116,8 @@ impl Worker {
         self.answers.note(unit, 0);
     }
 
-    /// Hands out a new reader if the replica is the primary. Otherwise it withdraws the reader, and ends the
-    /// subscriptions.
+    /// Hands out a new reader, through which other threads read the rows, if the replica is the primary.
+    /// Otherwise it withdraws the reader, and ends the subscriptions.
     ///
     /// A reader is valid only for the tenure in which it was made, the period in which one replica stays the
     /// primary.

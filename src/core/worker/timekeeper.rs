@@ -193,7 +193,8 @@ impl Timekeeper {
     }
 
     /// Takes the wall clock as cluster time, because an operator vouches for it. A majority still overrules
-    /// it. A time that is known never moves forward by this, since that would expire rows.
+    /// it. If cluster time is known already, this may only set it back, since setting it forward would expire
+    /// rows.
     pub(super) fn trust(&mut self, now: Now) {
         let own = Offset::of(now.wall, now.mono_us);
         self.offset = if self.offset == Offset::UNKNOWN { own } else { self.offset.min(own) };

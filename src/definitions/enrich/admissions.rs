@@ -108,7 +108,7 @@ impl Labels {
             for (time_us, change) in times.iter_mut().zip(&changes.0).skip(old_change_count) {
                 has_changed = true;
                 // History keeps the time that it states, or else that of the change. So does a label that is
-                // written to a row of history before its replay.
+                // written to a row of history which still awaits its replay (`is_pending`).
                 if write.is_history || write.is_pending {
                     check_admission(LABELS_ADMITTED, *time_us, *change, now_us)?;
                 } else {

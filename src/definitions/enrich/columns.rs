@@ -1,8 +1,10 @@
 //! Extends the schema of a map with the columns that its enrichment fills, and infers their types.
 //!
-//! The user declares only the columns that clients write. Each *section* of the map's context adds more: one
-//! for each window feature of another entity, or the copies that a lookup takes from another map. Each
-//! computed column adds one, and some hidden columns hold the grid's own bookkeeping.
+//! The user declares only the columns that clients write, and enrichment is what the grid adds to them. The
+//! map's *context* is the values that a write reads from other partitions, and each *section* is one such
+//! read. It adds a column for each window feature of another entity, such as a payment's merchant, or the
+//! copies that a lookup takes from another map. Each computed column adds one more, and some hidden columns
+//! hold the grid's own bookkeeping.
 //!
 //! This runs when a map is defined or changed. [`Enricher::compile`](super::Enricher::compile) then works on
 //! the finished schema.
@@ -40,9 +42,10 @@ pub fn with_columns(
     enrichment: &Enrichment,
     other: OtherMaps<'_, '_>,
 ) -> Result<Schema> {
-    // The types depend on each other: a window over a label may aggregate a computed column, and a computed
-    // column may read a window. So the computed columns take two passes. In this first one, those that read
-    // context fail and are skipped. The second pass reports the real errors.
+    // The types depend on each other: a window over a label (a column whose value becomes known later, such
+    // as `is_fraud`) may aggregate a computed column, and a computed column may read a window. So the
+    // computed columns take two passes. In this first one, those that read context fail and are skipped. The
+    // second pass reports the real errors.
     let computed: Vec<_> = enrichment.active_computed().collect();
     let (readable, _) = with_computed(schema.clone(), key, &computed)?;
 
@@ -80,7 +83,8 @@ pub fn with_columns(
     }
 }
 
-/// Adds the hidden column of an event map that has the time of a row's latest correction.
+/// Adds the hidden column with the time of a row's latest correction. It is for an event map, whose rows are
+/// fixed by their first write unless they are explicitly corrected.
 ///
 /// # Errors
 /// `invalid` if the schema has too many columns.
@@ -96,8 +100,8 @@ fn traced<'a>(
     rolling: Option<&'a Rolling>,
     enrichment: &'a Enrichment,
 ) -> impl Iterator<Item = &'a Feature> {
-    // The map's own features copy from rows of the same affinity. If rows have no other entity, that affinity
-    // is all the provenance there is.
+    // The map's own features copy only from rows of the same entity, the affinity of their keys. If rows have
+    // no other entity, the key already tells where a copy came from.
     let has_other_entities = enrichment.windows().next().is_some();
     let traced_rolling = if has_other_entities { rolling } else { None };
 

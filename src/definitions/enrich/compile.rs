@@ -1,8 +1,8 @@
 //! Compiles the labels, the context and the computed columns of a map into an [`Enricher`].
 //!
-//! The context consists of *sections*, each of which reads either the rolling windows of another entity or a
-//! row of another map (a *lookup*). Most of this file checks which columns their expressions read, for two
-//! reasons:
+//! The *context* is the values that a write reads from other partitions. It consists of *sections*, each of
+//! which reads either the rolling windows of another entity, such as a payment's merchant, or a row of
+//! another map (a *lookup*). Most of this file checks which columns their expressions read, for two reasons:
 //!
 //! - A *label*, such as `is_fraud`, becomes known only after its row was scored. If it reached a model's
 //!   inputs, the model would be trained on what it cannot know when it serves. So only windows whose events
@@ -127,7 +127,8 @@ impl Compiler<'_> {
         let mut sections = Vec::new();
         for (section, number) in defined.iter().zip(0..) {
             let compiled = match section {
-                // Retired windows are compiled too, for the layout of their stored window states.
+                // Retired windows are compiled too, because their layout is needed to read the summaries of
+                // events (window states) that are still stored.
                 definition::Section::Windows(windows) => self.windows(number, windows),
                 definition::Section::Lookup(lookup) if lookup.is_retired => continue,
                 definition::Section::Lookup(lookup) => {

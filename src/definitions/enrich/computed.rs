@@ -1,7 +1,8 @@
 //! Computed columns: stored expressions over the other columns of a row (protocol rule 68).
 //!
-//! Each write evaluates them after its context has been read, and before models score the row. One computed
-//! column may read another, so they are sorted into layers, and the row is repacked after each layer.
+//! Each write evaluates them after its context (the values from other partitions) has been read, and before
+//! models score the row. One computed column may read another, so they are sorted into layers, and the row is
+//! repacked after each layer.
 //!
 //! By then, rolling windows may have counted the row, so an expression that fails cannot refuse the write any
 //! more. Its column is flagged as *missing* instead. Unlike a null, that says that a value should be there
@@ -19,7 +20,7 @@ use smallvec::SmallVec;
 
 use crate::expr::{BatchRow, Expr, LaneMask, Machine, Program, RowInput, StepBudget, Value};
 
-/// The computed columns of a map that are not retired.
+/// The computed columns of a map, without those that the user has removed.
 #[derive(Debug, Default)]
 pub struct ComputedColumns {
     /// The index of each column in the schema, with its expression. The columns of one layer read only the
@@ -91,8 +92,8 @@ impl ComputedColumns {
     /// - Its expression fails, or the row cannot hold its value. It is then null, and is passed to `failed`.
     /// - It reads a missing value or makes NaN. It keeps its result, such as the 0 of `coalesce(x, 0)`, for
     ///   models to read.
-    /// - It exceeds the row's budget of evaluation steps. It is passed to `failed`, even if it gets a value
-    ///   for models.
+    /// - It exceeds the row's [`StepBudget`], the limit on the work of all its expressions. It is passed to
+    ///   `failed`, even if it gets a value for models.
     ///
     /// # Errors
     /// `internal` if `schema` does not read the row.
@@ -180,6 +181,7 @@ fn with_cells(schema: &Schema, row: &[u8], cells: &[Cell<'_>]) -> Result<Vec<u8>
     for cell in cells {
         editor.set(cell.column, cell.value.scalar())?;
         if cell.is_missing {
+            // Set the column's missing flag.
             editor.mark([cell.column]);
         }
     }

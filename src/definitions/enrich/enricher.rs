@@ -27,8 +27,9 @@ pub struct Enricher {
     pub schema: Arc<Schema>,
     /// The labels.
     pub labels: Labels,
-    /// The sections, in the order of their numbers. Lookups that the user has retired are left out. Retired
-    /// windows stay, for the layouts of their stored window states.
+    /// The sections, in the order of their numbers. Lookups that the user has removed (*retired*) are left
+    /// out. Retired windows stay, because their layouts are needed to read the summaries of events (window
+    /// states) that are still stored.
     pub sections: Vec<Section>,
     /// The computed columns.
     pub computed: ComputedColumns,
@@ -84,7 +85,8 @@ pub enum Incident {
     WindowError(String),
     /// The expression of this computed column has failed on a row.
     ComputeError(String),
-    /// A write was outdated by the stored labels, or contradicted them, so some of its values were ignored.
+    /// A write's labels were older than the stored ones or contradicted them, so some of its values were
+    /// ignored.
     IgnoredReport,
 }
 

@@ -1,8 +1,9 @@
 //! Compiles the plans of a map's rolling features, and tells each plan which entities its rows have.
 //!
-//! An *entity* is a subject of events. A payment may have several: its card, which is the map's own entity
-//! (the affinity of its keys), and its merchant or device, for which the map's context has sections of
-//! windows.
+//! A [`Plan`] is a compiled set of rolling features, which are aggregates over the earlier events of an
+//! *entity*. A payment may have several entities: its card, which is the map's own entity (the *affinity* of
+//! its keys, by which rows are partitioned), and its merchant or device. The features of each of those others
+//! are defined in a *section* of windows.
 //!
 //! A feature such as `last` copies a value from one row into others. To erase an entity later, the grid must
 //! find those copies. So a plan *traces* such a value: it stores its provenance, a hash of each entity of the
@@ -36,6 +37,8 @@ impl<'a> MapShape<'a> {
     pub fn section_plan(self, windows: &Windows) -> Result<Plan> {
         let own = self.rolling.ok_or_else(|| Error::invalid("the map has no [rolling] table"))?;
         let plan = self.plan(&windows.rolling(own), self.affinity())?;
+        // With `on`, the events are the changes of a label. Otherwise they are new rows, which are delivered
+        // to the entity's partition.
         Ok(if windows.on.is_some() { plan.over_labels() } else { plan.over_deliveries() })
     }
 

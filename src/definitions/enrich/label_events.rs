@@ -1,9 +1,9 @@
 //! The events by which rolling windows count labels (protocol rules 66 and 94).
 //!
-//! A *label* is a column whose value becomes known after its row was written, such as `is_fraud`. A section
-//! of context with `on = "is_fraud"` aggregates such labels for another entity, for example to count a
-//! merchant's chargebacks. Its windows are in another partition, which gets an event when the label turns
-//! true, and a *reversal* when the label is taken back.
+//! A *label* is a column whose value becomes known after its row was written, such as `is_fraud`. A *section*
+//! is a set of rolling features of another entity than the map's own. One with `on = "is_fraud"` aggregates
+//! such labels, for example to count a merchant's chargebacks. Its windows are in another partition, which
+//! gets an event when the label turns true, and a *reversal* when the label is taken back.
 //!
 //! A row stores the times of all changes of its label, and thus the [`Interval`]s in which it was true. The
 //! events are a function of the stored row, and a write sends the difference between the events of its old
@@ -309,13 +309,13 @@ impl Enricher {
         for (section, windows, label) in self.labelled(row) {
             let changes = label.stored(row)?;
             let row_time = windows.plan.stated_time(row);
-            // Every second change begins an interval. These are the times at which the grid came to know
-            // them.
+            // The label alternately turns true and false, so every second change begins an interval. These
+            // are the times at which the grid came to know those changes.
             let known_times = admissions.times(row, label, &changes).into_iter().step_by(2);
 
             for ((from, until), known_us) in changes.intervals().zip(known_times) {
-                // A row must not count its own label. Writes refuse such a time, but not before the map has
-                // `[rolling]`.
+                // A row must not count its own label, so the label must be later than the row. Writes ensure
+                // that, except for those from before the map had `[rolling]`.
                 if from <= row_time {
                     continue;
                 }

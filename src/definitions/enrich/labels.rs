@@ -80,10 +80,12 @@ impl Labels {
     /// whose written values it has ignored.
     ///
     /// # Errors
-    /// `invalid` if a time is not after the row's own, is in the future, or is missing in a row that is
-    /// loaded as history or still awaits its replay. Unless the write is a client's put over a stored row,
-    /// also if a time belongs to a label that was not true or contradicts the stored ones, and if a label
-    /// changes too often.
+    /// `invalid` if a time is not after the row's own, is in the future, or is missing in a row of *history*:
+    /// an old row that is being loaded, or still awaits the replay that computes its features.
+    ///
+    /// Also `invalid` if a time belongs to a label that was not true or contradicts the stored ones, or if a
+    /// label changes too often. A client's put over a stored row is exempt from these, because a refusal
+    /// would reveal the stored label to a client that may not read it.
     pub fn apply(&self, write: &Rewrite<'_>, editor: &mut Editor<'_>) -> Result<Vec<usize>> {
         self.check_times(write)?;
 
@@ -172,8 +174,8 @@ impl Labels {
         Ok(())
     }
 
-    /// Whether a write over a stored row only labels it: no other column changes, and it is more than a
-    /// repeated put.
+    /// Whether a write over a stored row only labels it: no other column changes. A put must also change a
+    /// label, since it is otherwise a mere repeat.
     pub fn is_labelling(&self, old: RowRef<'_>, new: RowRef<'_>, is_put: bool) -> bool {
         let mut changes_label = false;
         for column in 0..new.schema().data_columns() {

@@ -79,8 +79,9 @@ impl<'a> Rewrite<'a> {
 
     /// Whether a report that contradicts the stored label is refused, instead of being ignored.
     ///
-    /// Refusing a client's blind write would reveal the stored label. A source's record is always refused,
-    /// because a source gets no reply that could name the ignored label: only a dead letter can show it.
+    /// Refusing a client's blind write would reveal the stored label. A source's contradiction is always
+    /// refused, because a source gets no reply that could name the ignored label. Only a dead letter, the
+    /// record that it sets aside with the error, can show it.
     pub(super) fn refuses_contradictions(&self) -> bool {
         !self.is_blind() || self.is_source
     }

@@ -59,7 +59,7 @@ pub struct Windows {
     /// The computed columns that its events read.
     pub(super) computed: ComputedColumns,
     /// The index of each series that was added after rows had expired, with its *horizon*: the latest event
-    /// time among those rows. The series lacks their events.
+    /// time among those rows. The series lacks their events, because they could not be replayed.
     pub(super) horizons: Vec<(usize, Timestamp)>,
 }
 
@@ -161,8 +161,8 @@ impl Section {
 
     /// Evaluates the section's key or its entity on a row.
     fn evaluate(&self, expression: &Expr, row: &RowInput<'_>) -> Result<Option<Key>> {
-        // A lookup needs a key of the other map's type. The key of a window state is always bytes, with an
-        // integer in decimal, as in an affinity.
+        // A lookup needs a key of the other map's type. The key of a window state is always bytes, in which
+        // an integer is written in decimal.
         let evaluated = expression.with_scalar(row, |value| match (value, &self.kind) {
             (Scalar::I64(number), SectionKind::Lookup(_)) => Key::new(KeyRef::I64(number), None).map(Some),
             (Scalar::Str(text), SectionKind::Lookup(_)) => Key::new(KeyRef::Str(text), None).map(Some),

@@ -1,7 +1,8 @@
 //! Recognizes the data of the entities that an erasure removes from a map.
 //!
-//! The erasure job knows each entity only by its [`Tag`], a hash of its kind and its value. It scans the map,
-//! and asks the [`Eraser`] about three kinds of data:
+//! An *entity* is a subject of rows, such as one card or one device, and an erasure removes all its data, for
+//! example at a person's request. The erasure job knows each entity only by its [`Tag`], a hash of its kind
+//! (`card`) and its value. It scans the map, and asks the [`Eraser`] about three kinds of data:
 //!
 //! - the rows of the entities;
 //! - their *window states*, the stored summaries of their events from which rolling features are read;
@@ -29,8 +30,8 @@ pub struct Eraser {
     tags: BTreeSet<Tag>,
     /// The name of each erased kind of entity, with the way to find it in a row.
     selectors: Vec<(String, Selector)>,
-    /// For the map and for each of its sections of windows, the kinds of entities whose values are the keys
-    /// of its window states.
+    /// The kinds of entities whose values are the keys of window states. There is an entry for the map's own
+    /// features, and one for each *section*, which has the features of another entity.
     window_keys: BTreeMap<MapId, Vec<String>>,
     copies: Vec<CopyColumn>,
 }
@@ -55,7 +56,8 @@ impl Eraser {
             selectors.push((kind.clone(), Selector::of(map, kind)?));
         }
 
-        // The map's own window states are keyed by its affinity, and those of a section by its entity.
+        // The map's own window states are keyed by its affinity, the column that chooses a row's partition.
+        // Those of a section are keyed by its entity.
         let mut window_keys: BTreeMap<MapId, Vec<String>> = BTreeMap::new();
         window_keys.insert(map.id, map.affinity().into_iter().map(str::to_owned).collect());
         for (section, number) in map.enrichment.sections.iter().zip(0..) {

@@ -9,7 +9,7 @@ use super::{Direction, Expr};
 /// A compiled call of an aggregate function.
 #[derive(Debug)]
 pub struct Aggregate {
-    /// The function.
+    /// The function to compute.
     pub function: AggregateFunction,
     /// The argument, which is `TRUE` for `count(*)`. It is null for the rows that `FILTER` excludes. Its text
     /// is that of the whole expression that contains the call.
@@ -61,7 +61,7 @@ pub struct Percentile {
     pub is_descending: bool,
 }
 
-/// The meaning of an aggregate's name. Several compile to the same [`AggregateFunction`].
+/// The kind of call that an aggregate's name stands for. Several compile to the same [`AggregateFunction`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Form {
     Count,
@@ -106,7 +106,7 @@ pub(super) struct Entry {
     pub(super) form: Form,
     /// An example of a call, for the documentation.
     pub(super) usage: &'static str,
-    /// A description of the result.
+    /// A description of the result, for the documentation.
     pub(super) gives: &'static str,
 }
 

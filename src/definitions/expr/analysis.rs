@@ -1,9 +1,10 @@
 //! Static analysis of conditions: monotonicity in one column, and partial evaluation.
 //!
-//! A binding can store the reasons for a score, which are the features that have moved it most towards its
-//! adverse end. Unless the user says which end that is, it is inferred from the conditions that select rows:
-//! `score > 0.9` selects high scores. [`Predicate::trend`] finds that direction, and [`Predicate::given`]
-//! tells whether a condition such as `decision = 'decline'` selects the rows of one outcome.
+//! A *binding*, which scores a map's rows with a model, can also store the *reasons* for a score: the
+//! features that have moved it most towards its adverse end, such as fraud. Unless the user says whether high
+//! or low scores are adverse, that is inferred from the conditions that select rows: `score > 0.9` selects
+//! high scores. [`Predicate::trend`] finds that direction, and [`Predicate::given`] tells whether a condition
+//! such as `decision = 'decline'` selects the rows of one outcome.
 
 use super::{
     Expr, Predicate, RowInput, StepBudget, Value,
@@ -214,7 +215,8 @@ fn constant(node: &Node) -> Option<f64> {
 }
 
 /// Evaluates a condition of which only the columns in `texts` are known, in three-valued (Kleene) logic: a
-/// term that reads other values is unknown. `no_row` only carries the step budget.
+/// term that reads other values is unknown. `no_row` has no data, and only carries the budget that bounds the
+/// work of an evaluation.
 fn given(node: &Node, texts: &[(usize, &str)], no_row: &RowInput<'_>) -> Option<bool> {
     match node {
         Node::And(terms) => junction_given(Junction::And, terms, texts, no_row),

@@ -13,7 +13,8 @@ use super::{Expr, node::Node};
 /// A value that is [attached](super::RowInput::with_attached) to each row.
 #[derive(Debug)]
 pub enum Attachment {
-    /// `__model.BINDING`: the model version with which the binding of this name has scored the row.
+    /// `__model.BINDING`: the model version with which the binding of this name has scored the row. A binding
+    /// ties a model to a map, whose rows it scores as they are written.
     ModelVersion(String),
     /// A call of `predict`. It runs for the rows that satisfy `WHERE`, so that clause cannot read it.
     Prediction(Prediction),
@@ -50,7 +51,7 @@ pub trait Models {
 }
 
 impl Attachment {
-    /// The features of a prediction that are neither columns nor constants.
+    /// The features of a prediction that need evaluating: those that are neither columns nor constants.
     pub fn computed_features(&self) -> impl Iterator<Item = &Expr> {
         let features: &[(String, Expr)] = match self {
             Attachment::Prediction(prediction) => &prediction.features,

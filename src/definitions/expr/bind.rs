@@ -2,8 +2,8 @@
 //!
 //! Conditions and updates are stored, forwarded and compared as text. So the node that receives the request
 //! replaces each placeholder with a literal, and the rest of the system never sees a parameter. A `SELECT`
-//! statement instead keeps its parameters as values, which may be far longer than a text may be. A parameter
-//! has the same meaning either way.
+//! statement instead keeps its parameters as values, so they are not subject to the limit on the length of an
+//! expression. A parameter has the same meaning either way.
 
 use std::{borrow::Cow, fmt::Write};
 

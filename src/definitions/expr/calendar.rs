@@ -82,7 +82,7 @@ pub(super) fn at_time_zone(time: Timestamp, zone: &TimeZone, is_local: bool) -> 
 /// The reading of the clocks in `zone` at an instant.
 pub(super) fn to_reading(instant: Timestamp, zone: &TimeZone) -> Result<Timestamp, Fault> {
     in_range(instant)?;
-    // The instants of jiff end on 9999-12-30. Later ones take the offset of its last.
+    // jiff's range of instants ends on 9999-12-30. A later one takes the zone's offset at that end.
     let seconds = instant.0.div_euclid(1_000);
     let offset = zone.to_offset(jiff::Timestamp::from_second(seconds).unwrap_or(jiff::Timestamp::MAX));
     in_range(Timestamp(instant.0 + i64::from(offset.seconds()) * 1_000))

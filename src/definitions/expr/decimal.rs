@@ -9,8 +9,8 @@
 pub(super) const LIMIT: f64 = 1e15;
 /// The exponent of the greatest power of ten that an `f64` holds exactly.
 const MAX_SCALE: u8 = 22;
-/// The scale of a float that was cast to a plain `NUMERIC`, and so has no fixed number of decimals. It is
-/// computed as a float, but rounded as a decimal.
+/// The scale of a float that was cast to a plain `NUMERIC`, and so has no fixed number of decimals.
+/// Arithmetic treats it as a float, but `ROUND` treats it as a decimal.
 pub(super) const ANY_SCALE: u8 = u8::MAX;
 /// The cost of finding the decimal digits of a float, in steps of the budget that bounds the work for a row.
 pub(super) const CONVERSION_STEPS: usize = 300;
@@ -21,7 +21,7 @@ fn power_of_ten(exponent: u8) -> f64 {
 
 /// The digits of a decimal as an integer: 1999 for 19.99 with a scale of 2. `None` if there are more than 15.
 fn unscaled(number: f64, scale: u8) -> Option<f64> {
-    // The addition turns -0 into 0.
+    // Adding 0.0 turns -0.0 into 0.0, because a decimal has no negative zero.
     let digits = (number * power_of_ten(scale)).round() + 0.0;
     let is_exact = scale <= MAX_SCALE && digits.abs() < LIMIT;
     is_exact.then_some(digits)

@@ -6,10 +6,12 @@
 //! paid before evaluation begins, so the code here spends steps only for work that grows with the length of a
 //! text.
 //!
-//! Rules are evaluated in *strict* mode, in which a missing value (one that should be there but could not be
-//! had, such as a late score) is an error and not a null. The module [`missing`] implements that mode.
+//! Rules, the conditions that decide a row's outcome such as `decline`, are evaluated in *strict* mode. In
+//! it, a missing value (one that should be there but could not be had, such as a late score) is an error and
+//! not a null. The module [`missing`] implements that mode.
 //!
-//! Compiled programs must give the same values and errors as this file, and spend the same steps.
+//! The expressions that run for every write are compiled to register code instead (module `program`). That
+//! must give the same values and errors as this file, and spend the same steps.
 
 use std::{borrow::Cow, cmp::Ordering};
 
@@ -110,6 +112,7 @@ pub(super) fn apply<'v>(node: &'v Node, row_input: &RowInput<'v>) -> Result<Valu
         }),
         Node::Key { declared } => {
             // A key without a declared type reads as text, so its bytes have to be encoded in hexadecimal.
+            // That costs 4 steps for each byte.
             if let (None, KeyRef::Bytes(key)) = (declared, row_input.key) {
                 row_input.spend(4 * key.len())?;
             }

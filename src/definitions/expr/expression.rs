@@ -1,8 +1,8 @@
-//! [`Expr`]: a parsed, type-checked expression, and the ways to evaluate it on a row.
+//! [`Expr`]: a parsed, type-checked SQL expression, and the ways to evaluate it on a row.
 //!
 //! An expression names columns by their index in one schema, so each evaluation first checks that the row is
-//! read with that schema. It also pays for all operations at once from the step budget, which bounds the work
-//! for a row.
+//! read with that schema. It also pays the fixed cost of all its operations at once from the *step budget*,
+//! which bounds the work for a row. A step is about a nanosecond.
 
 use std::sync::Arc;
 
@@ -52,8 +52,8 @@ impl Expr {
         Ok(Expr::new(text, typed, scope.schema.map(|schema| schema.id())))
     }
 
-    /// Wraps a type-checked tree. `schema` is `None` for the value of a plain map, for a group of a query,
-    /// and for a record of a connector.
+    /// Wraps a type-checked tree. `schema` is `None` if the input is not a row with columns: the bytes in a
+    /// plain map, a group of a query, or a record of a connector.
     pub(super) fn new(text: Arc<str>, (node, value_type): (Node, Type), schema: Option<SchemaId>) -> Expr {
         let mut node_count = 0;
         let mut columns = Vec::new();

@@ -102,7 +102,7 @@ pub(super) struct Entry {
     pub(super) callee: Callee,
     /// An example of a call, for the documentation.
     pub(super) usage: &'static str,
-    /// A description of the result.
+    /// A description of the result, for the documentation.
     pub(super) gives: &'static str,
 }
 

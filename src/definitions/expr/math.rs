@@ -127,7 +127,8 @@ impl Math {
             // NaN stands for null, so it must propagate. But IEEE 754 gives 1 for `pow(NaN, 0)` and
             // `pow(1, NaN)`.
             Math::Power if x.is_nan() || y.is_nan() => f64::NAN,
-            // A shortcut for squares. That of an `f32` is exact in `f64`, so `powf` would give the same.
+            // A shortcut for squares. The square of an `f32` is exact in `f64`, so `powf` would give the
+            // same.
             Math::Power if y == 2.0 && x == f64::from(x as f32) => x * x,
             Math::Power => x.powf(y),
             Math::Radians => x.to_radians(),

@@ -1,5 +1,5 @@
-//! Strict evaluation, in which missing values propagate. It is used for the rules that decide about a row,
-//! and for the argument of `MISSING`.
+//! Strict evaluation of SQL expressions, in which missing values propagate. It is used for the rules that
+//! decide a row's outcome, such as `approve` or `decline`, and for the argument of `MISSING`.
 //!
 //! A value is *missing* if it should be there but could not be had, such as a late score. Ordinary evaluation
 //! reads it as null, so the rule `score > 0.9` would simply not match, and a payment would be approved
@@ -81,7 +81,7 @@ fn has_truth_general(node: &Node, truth: bool, row_input: &RowInput<'_>) -> Resu
 /// Whether any operand of `AND` or `OR` decides the result. It stops at the first that does.
 ///
 /// In strict evaluation, the fault of an operand is deferred, and is returned only if no later operand
-/// decides. An exhausted step budget ends the evaluation at once.
+/// decides. An exhausted step budget (the limit on the work for a row) ends the evaluation at once.
 #[inline]
 pub(super) fn any(
     operands: &[Node],

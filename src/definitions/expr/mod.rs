@@ -91,7 +91,8 @@ pub fn compiled_bytes(sql: &str) -> usize {
     COMPILED_SIZE_FACTOR * sql.len() + regex_bytes(sql)
 }
 
-/// An estimate of the memory of a compiled definition, such as a map or a binding, in bytes.
+/// An estimate of the memory of a compiled definition, such as a map or a binding (which ties a model to a
+/// map), in bytes.
 ///
 /// `encoded` is the serialized definition. `texts` lists the strings in it, and is called only if one of them
 /// may have a regular expression.

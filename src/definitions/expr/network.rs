@@ -47,6 +47,7 @@ fn parse_network(text: &str) -> Result<(IpAddr, u32), Fault> {
 pub(super) fn contains(network: &str, address: &str) -> Result<bool, Fault> {
     let (network, bits) = parse_network(network)?;
     let address = parse_address(address)?;
+    // Addresses of different families are never equal, whatever their masks.
     Ok(masked(address, bits) == masked(network, bits))
 }
 

@@ -1,8 +1,8 @@
 //! The tree of a type-checked expression, and its traversal.
 //!
-//! The compiler builds it from the syntax tree of the parser, with all names resolved to indices and implicit
-//! casts made explicit. The interpreter, the compiler of programs and the static analyses all work on this
-//! tree.
+//! The compiler builds it from the syntax tree of the SQL parser, with all names resolved to indices and
+//! implicit casts made explicit. The interpreter, the generator of register code and the static analyses all
+//! work on this tree.
 
 use embergrid_types::KeyKind;
 
@@ -39,9 +39,10 @@ pub(super) enum Node {
         of: Box<Node>,
         negated: bool,
     },
-    /// `MISSING(x)`: never null.
+    /// `MISSING(x)`: whether `x` should have a value that could not be had, such as a late score. It is never
+    /// null.
     IsMissing(Box<Node>),
-    /// `TRY(x)`.
+    /// `TRY(x)`: null if `x` fails on the values of the row.
     Try(Box<Node>),
     /// `IS [NOT] TRUE` and `IS [NOT] FALSE`: never null.
     Is {

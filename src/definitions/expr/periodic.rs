@@ -1,9 +1,9 @@
 //! Static analysis of periodicity: finds the expressions that repeat with the calendar, such as the hour or
 //! the weekday.
 //!
-//! Drift detection compares the distribution of a feature in recent rows with a reference. A feature such as
-//! `extract(hour from paid)` would always seem to have drifted, because recent rows cover only a few hours.
-//! So periodic features and rules are left out.
+//! Drift detection compares the distribution of a model's input in recent rows with a reference. An input
+//! such as `extract(hour from paid)` would always seem to have drifted, because recent rows cover only a few
+//! hours. So it leaves out the inputs, and the conditions of decision rules, that this file finds periodic.
 
 use embergrid_base::row::{Column, Kind, Schema};
 

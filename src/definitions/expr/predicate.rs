@@ -1,8 +1,8 @@
 //! [`Predicate`]: an expression that is a condition on rows, such as a `WHERE` clause or a rule.
 //!
 //! Beside evaluating a condition, this file finds the constants that it requires of a key or a column. With
-//! them, a query can read a few keys instead of scanning, and a write wakes only the subscriptions that it
-//! may concern.
+//! them, a query can read a few keys instead of scanning, and a write wakes only the subscriptions
+//! (continuous queries) that it may concern.
 
 use embergrid_types::{Error, Result, shown_name};
 
@@ -80,7 +80,7 @@ impl Predicate {
         self.0.admit(row_input).and_then(|node| missing::is_true(node, &row_input.strict())).ok()
     }
 
-    /// Whether it calls `MISSING`.
+    /// Whether it calls `MISSING`, which asks for a value that should be there but could not be had.
     pub fn tests_missing(&self) -> bool {
         self.0.node().any(|node| matches!(node, Node::IsMissing(_)))
     }

@@ -129,6 +129,7 @@ impl Regex {
     /// The steps of a search in `text`, in the worst case.
     fn steps(&self, text: &str) -> usize {
         let bytes_read = text.len().min(self.reach.unwrap_or(usize::MAX));
+        // The search also runs once at the end of the text.
         SEARCH_STEPS + self.byte_steps * (bytes_read + 1)
     }
 }

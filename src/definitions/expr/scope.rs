@@ -2,7 +2,8 @@
 //! evaluated.
 //!
 //! The scope has the names that the expression may use. The `RowInput` has the values behind those names,
-//! usually a row with its key, and the step budget that bounds the work for that row.
+//! usually a row with its key, and the *step budget* that bounds the work for that row. A step is about a
+//! nanosecond.
 
 use embergrid_base::row::{MAX_ROW_BYTES, Parameters, RowRef, Scalar, Schema};
 use embergrid_types::{KeyKind, KeyRef, Timestamp};
@@ -26,7 +27,7 @@ pub struct Scope<'s> {
 }
 
 impl<'s> Scope<'s> {
-    /// The scope of a feature map: its columns, and `__key`.
+    /// The scope of a feature map, which is a map with typed columns: its columns, and `__key`.
     pub fn feature(schema: &'s Schema, key: Option<KeyKind>) -> Self {
         Scope { schema: Some(schema), ..Scope::plain(key) }
     }
@@ -141,7 +142,8 @@ impl<'a> RowInput<'a> {
         if self.steps.spend(steps as u64) { Ok(()) } else { Err(Fault::Steps) }
     }
 
-    /// Spends the steps to compare, search or copy this many bytes, which goes at the speed of memory.
+    /// Spends the steps to compare, search or copy this many bytes. That goes at the speed of memory, which
+    /// is taken as 8 bytes for each step.
     pub(super) fn spend_scan(&self, bytes: usize) -> Result<(), Fault> {
         self.spend(bytes / 8)
     }

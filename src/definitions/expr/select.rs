@@ -39,7 +39,7 @@ pub struct SelectContext<'a> {
     /// The map's schema when the query began. Later columns neither join `*` nor shadow an alias, so that a
     /// statement keeps its meaning when the map gains columns.
     pub began_under: Option<SchemaId>,
-    /// The models and bindings that the statement may name.
+    /// The models that the statement may name, and the bindings, which tie models to its map.
     pub models: &'a dyn Models,
     /// The results of the calls of `predict` that read no column and have already run. See [`Staged`].
     pub predicted: &'a [(CallSite, Parameter)],

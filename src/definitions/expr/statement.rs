@@ -438,6 +438,7 @@ fn default_name(term: &Term) -> String {
     match &*term.tree {
         Expr::Identifier(name) => name.value.clone(),
         Expr::CompoundIdentifier(names) => match names.as_slice() {
+            // `__model.NAME`, the version of the model that has scored the row, keeps its prefix.
             [.., model, binding] if model.value == "__model" => format!("__model.{}", binding.value),
             names => names.last().map(|name| name.value.clone()).unwrap_or_default(),
         },

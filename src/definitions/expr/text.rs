@@ -92,7 +92,8 @@ impl Text {
             .zip(types)
             .map(|argument| match argument {
                 (Node::Constant(value), _) => value.borrowed(),
-                // This is an IPv6 address, which admits every prefix length.
+                // `::` is a valid text for all these functions. As an IPv6 address, it admits every prefix
+                // length.
                 (_, Type::Str) => Value::Str("::".into()),
                 _ => Value::Int(1),
             })
@@ -156,7 +157,7 @@ impl Text {
         })
     }
 
-    /// The steps to go through arguments of this many bytes.
+    /// The steps to go through arguments of this many bytes. A step is about a nanosecond.
     fn steps(self, bytes: usize) -> usize {
         match self {
             Text::Hash | Text::Length | Text::Lower | Text::Upper => bytes / 8,

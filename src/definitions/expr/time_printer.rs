@@ -18,8 +18,8 @@ const BYTE_STEPS: usize = 20;
 pub(super) struct TimePrinter {
     /// The format for jiff.
     format: String,
-    /// Whether the format prints the year. Otherwise its texts repeat with the calendar, which drift
-    /// detection needs to know.
+    /// Whether the format prints the year. Otherwise its texts repeat with the calendar, and drift detection
+    /// leaves out a model input that is made of them.
     pub(super) has_year: bool,
 }
 

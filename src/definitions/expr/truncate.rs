@@ -1,4 +1,5 @@
-//! Units of the calendar: `DATE_TRUNC` rounds a timestamp down to one, and `DATE_DIFF` counts them.
+//! Units of the calendar, for two SQL functions: `DATE_TRUNC` rounds a timestamp down to a unit, and
+//! `DATE_DIFF` counts the units between two.
 
 use embergrid_types::Timestamp;
 use jiff::{
@@ -60,6 +61,7 @@ impl Unit {
 
     /// The instant at which the unit that contains `instant` began, by the clocks of a zone.
     pub(super) fn truncate_in(self, zone: &TimeZone, instant: Timestamp) -> Result<Timestamp, Fault> {
+        // The reading is the time that the zone's clocks show, held as if it were UTC.
         let reading = to_reading(instant, zone)?;
         let start = self.truncate(reading).ok_or(Fault::Overflow)?;
 

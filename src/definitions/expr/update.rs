@@ -20,7 +20,7 @@ use super::{
     value::{Type, Value},
 };
 
-/// Assignments to columns of a feature map. All right-hand sides see the row as it was before the update.
+/// Assignments to the columns of a row. All right-hand sides see the row as it was before the update.
 #[derive(Clone, Debug)]
 pub struct Update {
     text: Arc<str>,
@@ -110,8 +110,8 @@ impl Update {
         self.schema
     }
 
-    /// Returns the packed row as it is after the update, under the schema that reads `row`. Its scores are
-    /// null, because they belonged to the old values.
+    /// Returns the packed row as it is after the update, under the schema that reads `row`. Its scores (the
+    /// columns that models fill) are null, because they belonged to the old values.
     ///
     /// # Errors
     /// `conflict` if the condition is false or null; `invalid` if an expression fails, or a value does not

@@ -1,8 +1,10 @@
-//! An upper bound on the size of a window state, the packed summary of one entity's events.
+//! An upper bound on the size of a window state: the packed summary of the events of one entity, such as a
+//! card, from which its rolling features are read.
 //!
 //! Every event copies its entity's window state, on every replica. So a definition is refused if a busy
-//! entity could grow too large a state. The bound adds up the worst case of each series, and mirrors the
-//! formats of the modules that pack them.
+//! entity could grow too large a state. The bound adds up the worst case of each *series*, the part of the
+//! state for one aggregated value, and mirrors the formats of the modules that pack them. The *lateness* is
+//! how far an event may be behind its entity's newest one and still get features.
 
 use embergrid_base::row::Kind;
 use embergrid_types::{Error, Result};
@@ -44,9 +46,9 @@ impl Plan {
         ))
     }
 
-    /// An upper bound on the bytes of all series, unless a set is far larger than [`SAMPLED_VALUES`] allows
-    /// for, or its values were chosen for their hashes. A window state with a fallback has its series twice,
-    /// until an event confirms the time of the outlier.
+    /// An upper bound on the bytes of all series. It does not hold for a set that is far larger than
+    /// [`SAMPLED_VALUES`] allows for, or whose values were chosen for their hashes. It also leaves out the
+    /// fallback, a second copy of the series that is kept until a later event confirms a doubtful time.
     pub(super) fn max_window_state_bytes(&self) -> usize {
         let series = self.layout.series.iter().zip(&self.series);
         series
@@ -57,7 +59,7 @@ impl Plan {
 
 /// An upper bound on the bytes of one series, if each row belongs to up to `entities` entities.
 fn max_bytes(series: &Series, plan: &SeriesPlan, lateness_ms: i64, entities: usize) -> usize {
-    // A series whose features are all retired keeps nothing.
+    // A series whose features are all retired (removed from the definition) keeps nothing.
     let (Some(feature), Some(shortest_ms)) = (plan.features.first(), series.windows_ms.first()) else {
         return 0;
     };
@@ -67,15 +69,17 @@ fn max_bytes(series: &Series, plan: &SeriesPlan, lateness_ms: i64, entities: usi
     let time_bytes = timeline.time_bytes();
     let value_bytes =
         if matches!(feature.kind, Kind::Str | Kind::Bytes) { MAX_SAMPLE_BYTES } else { size_of::<f64>() };
-    // A traced sample also holds its provenance, a tag for each entity. The lengths of the provenance and of
-    // such a sample may take two bytes each.
+    // A traced sample also holds its provenance: a tag for each entity, by which an erasure finds it. The
+    // lengths of the provenance and of such a sample may take two bytes each. One of those four bytes is
+    // counted below, which leaves 3.
     let provenance = if series.is_traced { 3 + entities * size_of::<Tag>() } else { 0 };
 
     if series.is_of_labels {
         return ledger::max_bytes(series, max_tiles(&timeline, reach_ms), provenance + value_bytes);
     }
 
-    // Beyond their exact events, `first` and `last` keep as many values as there would be tiles.
+    // Beyond their exact events, `first` and `last` keep as many values as there would be tiles. Each has a
+    // time, one byte for its length, and its bytes.
     let values_bytes = |reach_ms| {
         let values = timeline.max_exact() + max_tiles(&timeline, reach_ms);
         values * (time_bytes + 1 + provenance + value_bytes)

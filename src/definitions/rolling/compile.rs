@@ -1,4 +1,6 @@
-//! Compiles the `[rolling]` section of a map, in two steps.
+//! Compiles the `[rolling]` section of a map, which defines *rolling features*: aggregates over the earlier
+//! events of an entity, such as a card's payments in the last hour. They are read from the entity's *window
+//! state*, a packed summary of those events. Compilation takes two steps.
 //!
 //! [`with_features`] type-checks the features, and adds a column for each to the schema. [`Plan::compile`]
 //! then groups the features into *series*: features that aggregate the same value under the same condition
@@ -25,7 +27,7 @@ use super::{
 use crate::expr::{Expr, Predicate, Scope};
 
 /// Extends the schema of a map file by the columns that the grid fills: one for each feature, [`CREATED`] and
-/// [`ADMITTED`].
+/// [`ADMITTED`]. They go between the columns that clients write and the scores, which models compute.
 ///
 /// # Errors
 /// `invalid` if an expression is wrong, reads a column that clients do not write, or has a type that its
@@ -49,7 +51,7 @@ pub(crate) fn feature_column(feature: &Feature, schema: &Schema, key: Option<Key
     Ok(Column::derived(&feature.name, kind))
 }
 
-/// The columns that the `of` and the `where` of a feature read.
+/// The columns that the `of` (the aggregated values) and the `where` of a feature read.
 pub(crate) fn feature_inputs(feature: &Feature, schema: &Schema, key: Option<KeyKind>) -> Result<Vec<usize>> {
     let (values, condition) = expressions(feature, schema, key)?;
     Ok(values.iter().flat_map(Expr::columns).chain(condition.iter().flat_map(Predicate::columns)).collect())
@@ -123,8 +125,8 @@ fn series_kind(feature: &Feature) -> SeriesKind {
 /// The number of events that a series with these active features keeps one by one, given the map's `keep`.
 fn series_keep(kind: SeriesKind, features: &[Located<'_>], keep: u32) -> usize {
     match kind {
-        // The last value does not depend on a window's old edge, and texts would use up a window state's
-        // bytes.
+        // `last` ignores the map's `keep`. Its value does not depend on a window's old edge, and many kept
+        // texts would make the window state too large.
         SeriesKind::Last => DEFAULT_KEEP as usize,
         // The quantile of a late event reads `keep` events before those that have overtaken it.
         _ if features.iter().any(|located| located.feature.aggregate == Aggregate::Quantile) => {
@@ -179,7 +181,8 @@ fn group<'a>(schema: &Schema, rolling: &'a Rolling) -> Result<Vec<Vec<Located<'a
 }
 
 impl Plan {
-    /// Adapts the plan to events that are labels, which can be taken back.
+    /// Adapts the plan to events that are labels: facts such as a chargeback, which become known later and
+    /// can be taken back.
     #[must_use]
     pub fn over_labels(mut self) -> Plan {
         for series in &mut Arc::make_mut(&mut self.layout).series {

@@ -1,4 +1,5 @@
-//! The packed form of an event: everything that an entity's window state takes from one row.
+//! The packed form of an event: everything that an entity's window state takes from one row. The window state
+//! is the summary of the events of one entity, such as a card, from which its rolling features are read.
 //!
 //! The primary evaluates the expressions of the rolling features once, and replicates the event, so that
 //! replicas update their window states without the row. An event has a time and one *sample* for each series
@@ -51,7 +52,8 @@ impl RowId {
 pub(crate) struct LabelChange {
     /// The [`RowId`] of its row.
     pub(crate) row: u64,
-    /// The partition time at which a write sent the label to this section; 0 if none did.
+    /// The partition time at which a write sent the label to this section (the windows of another entity that
+    /// count it); 0 if none did.
     pub(crate) sent: i64,
     /// The time at which the label turned true.
     pub(crate) from: i64,

@@ -1,4 +1,5 @@
-//! The result of reading an entity's window state: the values for the feature columns of one row.
+//! The values for the rolling features of one row. They are the result of reading a window state, the packed
+//! summary of the earlier events of the row's entity.
 //!
 //! A column that is absent from the result is *missing*: its value could not be determined. That differs from
 //! null, which is the known value of, for example, the mean of an empty window.
@@ -8,8 +9,8 @@ use std::borrow::Cow;
 use embergrid_base::row::{Scalar, VectorRef};
 use smallvec::SmallVec;
 
-/// Columns of a row, by index, and their values. Most borrow from the window state; a sequence is assembled,
-/// and owned.
+/// Columns of a row, by index, and their values. Most values borrow from the window state. That of a
+/// `sequence` feature is assembled from several events, and owned.
 #[derive(Debug, Default, PartialEq)]
 pub struct Features<'a> {
     scalars: SmallVec<[(usize, Scalar<'a>); 4]>,
@@ -21,6 +22,7 @@ pub struct Features<'a> {
 pub(super) enum Assembled {
     /// Little-endian `f32`.
     Vector(Vec<u8>),
+    /// The provenance of a sequence: the hashes of the entities that its values came from.
     Bytes(Vec<u8>),
 }
 

@@ -1,7 +1,8 @@
 //! The horizon: the latest event time among the rows that have expired (protocol rule 67).
 //!
-//! A job that computes windows from the stored rows cannot count the events of expired rows. So a value whose
-//! window reaches back to the horizon is missing: it might be too low.
+//! A job that computes rolling features from the stored rows (a *backfill*) cannot count the events of
+//! expired rows. So a value whose window reaches back to the horizon is missing: it might be too low.
+//! Features over the same value share a *series*, which is backfilled as a whole.
 
 use std::{collections::BTreeMap, ops::Range};
 

@@ -1,4 +1,5 @@
-//! The layout of window states: all that a replica has to know to add an event to an entity's summary.
+//! The layout of window states: all that a replica has to know to add an event to one. A *window state* is
+//! the packed summary of the events of one entity, such as a card, from which its rolling features are read.
 //!
 //! A window state has one *series* for each aggregated value. A series keeps its newest events one by one,
 //! and may merge older ones that are close in time into *tiles*. The layout is replicated in the partition's
@@ -30,7 +31,8 @@ pub struct Layout {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Series {
     pub(super) kind: SeriesKind,
-    /// The windows of its features, shortest first; none once all are retired, so that it keeps nothing.
+    /// The windows of its features, shortest first. It is empty once all of them are retired (removed from
+    /// the definition), and the series then keeps nothing.
     pub(super) windows_ms: Vec<i64>,
     /// The number of newest events that are kept one by one.
     pub(super) keep: usize,
@@ -74,7 +76,8 @@ impl Layout {
     }
 
     /// The time for which a window state is kept after its last change, in milliseconds. After that, no event
-    /// that arrives on time can read anything from it.
+    /// that arrives on time can read anything from it. Its newest event may have been up to [`MAX_AHEAD_MS`]
+    /// ahead of the clock.
     pub fn retention_ms(&self) -> i64 {
         self.reach_ms().saturating_add(MAX_AHEAD_MS)
     }

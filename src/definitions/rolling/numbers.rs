@@ -1,5 +1,7 @@
-//! The series for count, sum, mean, min, max and stddev. It keeps the newest events of an entity one by one,
-//! and older ones in *tiles*, so its size is bounded however busy the entity is.
+//! The series for the rolling features count, sum, mean, min, max and stddev. A *series* is the packed
+//! history of one aggregated value of one entity, such as the amounts of a card's payments. This one keeps
+//! the newest events one by one, and older ones in *tiles*, so its size is bounded however busy the entity
+//! is.
 //!
 //! A tile summarises events that are close in time, and is in a window if its last event is. So the window's
 //! new edge slides and its old edge hops, as in Chronon's sawtooth windows. Tiles are not aligned to the
@@ -243,7 +245,8 @@ pub(super) fn fold(
     numbers.tiles = timeline.after(numbers.tiles, numbers.tile_bytes, next.floor());
     let due = numbers.take_due(next);
 
-    // Copy the remaining events, with the sample at the place of its time.
+    // Copy the remaining events, with the sample at the place of its time. An event begins with 1 time, and a
+    // tile with 2, which `copy` may have to re-encode.
     let copy_events = |events, out: &mut Vec<u8>| timeline.copy(events, numbers.event_bytes, 1, next, out);
     push_section(out, |out| {
         let Some(sample) = sample else { return copy_events(numbers.events, out) };

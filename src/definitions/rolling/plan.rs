@@ -1,14 +1,16 @@
 //! The compiled rolling features of a map: from a row to its event, and from a window state to the row's
-//! features.
+//! features. A *rolling feature* is an aggregate over the earlier events of the row's *entity*, such as a
+//! card.
 //!
 //! A write uses the [`Plan`] twice. [`Plan::event`] evaluates the features' expressions on the row, and packs
 //! the results as an [`Event`]. [`Plan::features`] reads the aggregates from the *window state*, the packed
 //! summary of the earlier events of the row's entity.
 //!
 //! Features over the same value share a *series* of the window state, and an event has one *sample* for each
-//! series. Series are ordered by the schema that added them. The newest may still await their backfill, so
-//! reads take the number of leading series that are `ready`. A *retired* feature was removed from the
-//! definition, and keeps only its column.
+//! series. Series are ordered by the schema that added them. The newest may still await their *backfill*, the
+//! job that computes them from the stored rows, so reads take the number of leading series that are `ready`.
+//! A *retired* feature was removed from the definition, and keeps only its column. The *lateness* is how far
+//! an event may be behind its entity's newest one and still get features.
 
 use std::{ops::Range, sync::Arc};
 
@@ -44,7 +46,7 @@ pub struct Plan {
     pub layout: Arc<Layout>,
     /// The column of the event time.
     pub time: usize,
-    /// The column that holds the seq of the row's first write.
+    /// The column that holds the sequence number of the row's first write.
     pub created: usize,
     /// The column of the time at which the row was admitted.
     pub admitted: usize,
@@ -54,7 +56,8 @@ pub struct Plan {
     pub(crate) columns: Vec<usize>,
     /// The treatment of events whose time is in the future.
     pub(super) future: FutureEvents,
-    /// The kinds of entity that the [provenance] of a copied value names.
+    /// The kinds of entity that the [provenance] of a copied value names, so that an
+    /// erasure can find the value.
     pub(super) entities: Vec<EntityKind>,
 }
 
@@ -81,7 +84,7 @@ pub(super) struct FeaturePlan {
     /// The hidden column for the [provenance] of its value, if it has one.
     pub(super) provenance: Option<usize>,
     pub(super) kind: Kind,
-    /// None counts the events, whatever their values.
+    /// `None` for a plain count, which counts the events whatever their values.
     pub(super) aggregate: Option<Aggregate>,
     pub(super) arguments: Arguments,
     pub(super) window_ms: i64,
@@ -122,8 +125,8 @@ impl Plan {
         Timestamp(row.i64(self.time).unwrap_or(i64::MIN))
     }
 
-    /// The cluster time at which a stored row was admitted, in microseconds. A row that is older than
-    /// `[rolling]` counts as known from its event time on, like history.
+    /// The cluster time at which a stored row was admitted, in microseconds. A row that was stored before the
+    /// map had `[rolling]` has no such time, and counts as known from its event time on.
     pub fn admitted_us(&self, row: RowRef<'_>) -> i64 {
         row.i64(self.admitted).unwrap_or_else(|| self.stated_time(row).as_micros())
     }
@@ -217,6 +220,7 @@ impl Plan {
         taken: Range<usize>,
         failed: &mut dyn FnMut(usize),
     ) -> Result<Vec<u8>> {
+        // The header has 9 bytes, and a typical sample, a number with its length, fits in 10.
         let mut event = Vec::with_capacity(9 + 10 * self.series.len());
         event.extend_from_slice(&time.0.to_le_bytes());
         event.push(u8::from(is_replaced));
@@ -312,7 +316,8 @@ impl Plan {
         state.newest().is_none_or(|newest| newest - time <= state.lateness_ms(&self.layout))
     }
 
-    /// Whether a stored row is an event that lacks all features of the first `ready` series.
+    /// Whether a stored row came too late to get features: it is an event, and lacks all features of the
+    /// first `ready` series.
     pub fn was_too_late(&self, row: RowRef<'_>, ready: usize) -> bool {
         let mut columns = self.columns_of(0..ready).peekable();
         !row.is_null(self.created)

@@ -1,8 +1,9 @@
 //! Provenance of the values of `first`, `last` and `sequence`, by which an erasure finds them after their
 //! rows are gone (protocol rule 95).
 //!
-//! These features copy a value out of one row, into a window state and from there into other rows. When an
-//! entity such as a card is erased, those copies have to go too.
+//! These rolling features copy a value out of one row, into a window state (the summary of an entity's
+//! events) and from there into other rows. When an entity such as a card is erased, those copies have to go
+//! too.
 //!
 //! The provenance of a value is a list with a [`Tag`] for each entity of its row. A series (one part of a
 //! window state) that is *traced* keeps it with each sample, and a row that copies the value keeps it in a
@@ -74,8 +75,8 @@ impl EntityKind {
 
     /// The tag of a row's entity; none if that is null, or its expression fails.
     pub(crate) fn tag(&self, row: RowRef<'_>, key: KeyRef<'_>) -> Option<Tag> {
-        // The expression gets a step budget of its own, so that the row's other expressions cannot use it up
-        // and leave a value without provenance.
+        // The expression gets its own budget of evaluation steps, so that the row's other expressions cannot
+        // use it up and leave a value without provenance.
         let steps = StepBudget::for_row();
         let tag = self.value.with_scalar(&RowInput::row(row, key, &steps), |value| match value {
             Scalar::I64(number) => Some(Tag::of_key(&self.name, KeyRef::I64(number))),

@@ -1,7 +1,8 @@
-//! Exact quantiles of the newest events of a window, over a series of [`numbers`].
+//! The rolling feature `quantile`: exact quantiles of the newest events of a window.
 //!
-//! Such a series keeps its newest events one by one, and merges older ones into *tiles*. A tile has lost the
-//! single values, so a quantile reads only a fixed number of the newest events.
+//! It reads a series of [`numbers`], the packed values of one entity's events. Such a series keeps its newest
+//! events one by one, and merges older ones into *tiles*. A tile has lost the single values, so a quantile
+//! reads only a fixed number of the newest events.
 
 use embergrid_base::row::Scalar;
 

@@ -1,9 +1,11 @@
-//! The series for `sequence`, a feature whose value is a vector with the values of a window's newest `n`
-//! events. Each event's values are stored as `f32`, packed as in [`values`].
+//! The series (the packed events of one entity) for `sequence`, a rolling feature whose value is a vector
+//! with the values of a window's newest `n` events. Each event's values are stored as `f32`, packed as in
+//! [`values`].
 //!
-//! A late event needs the `n` events before its own time. So the series keeps all events that a late one can
-//! still fall between, and `n` before those. If they are too many, a *gap* marker takes the place of the
-//! oldest. A sequence that reaches the gap is missing: it is never shortened, or filled with other events.
+//! A *late* event, which arrives after newer ones, needs the `n` events before its own time. So the series
+//! keeps all events that a late one can still fall between, and `n` before those. If they are too many, a
+//! *gap* marker takes the place of the oldest. A sequence that reaches the gap is missing: it is never
+//! shortened, or filled with other events.
 
 use embergrid_base::{
     mutant::Mutant,
@@ -84,8 +86,8 @@ fn newest<'a>(timeline: &Timeline<'a>, window: Window, n: usize) -> Option<Vec<&
 }
 
 /// Builds a vector of `bytes` bytes from samples that are given newest first. Returns its elements, oldest
-/// first and padded at the front, and its provenance, which has each tag of its events once. `None` if one of
-/// the samples is erased.
+/// first and padded at the front, and its provenance: the tags of the entities that the values came from,
+/// each once, by which an erasure finds them. `None` if one of the samples is erased.
 fn assemble(samples: &[&[u8]], is_traced: bool, bytes: usize, pad: f32) -> Option<(Vec<u8>, Vec<u8>)> {
     // Begin with only padding, and overwrite it from the end.
     let mut elements = pad.to_le_bytes().repeat(bytes / size_of::<f32>());

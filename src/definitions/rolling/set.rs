@@ -1,5 +1,9 @@
-//! The series for `distinct` and `unseen`: the occurrences of values in an entity's events, newest first.
-//! Each is a time and a hash of 40 bits.
+//! The series (the packed events of one entity) for the rolling features `distinct` and `unseen`. It has the
+//! occurrences of values in those events, newest first. Each is a time and a hash of 40 bits.
+//!
+//! An event may arrive late, by up to the *lateness*, and its windows then end at its own time. So an
+//! occurrence is *settled* only once no late event can precede it. A *fold* packs the series again with one
+//! more event.
 //!
 //! An occurrence is dropped when every window that holds it has another one of the same value. A large set is
 //! sampled: an occurrence is dropped when [`EXACT_VALUES`] newer values have smaller hashes. Every window
@@ -35,6 +39,7 @@ pub(super) const ALL: u64 = 1 << (8 * HASH_BYTES);
 
 /// The hash that the series keeps of a packed value. It is never [`CUT_OFF`].
 pub(super) fn sample(value: &[u8]) -> [u8; HASH_BYTES] {
+    // The shift leaves the top 40 bits.
     let [hash @ .., _, _, _] = (xxh3_64(value) >> 24).max(CUT_OFF + 1).to_le_bytes();
     hash
 }
@@ -178,8 +183,7 @@ pub(super) fn fold(
 impl<const N: usize> Editor<'_, N> {
     /// Appends the `old` occurrences and the sample, and drops what is no longer needed.
     ///
-    /// An occurrence is *settled* once no late event can precede it. Before this fold, that was so up to the
-    /// time `previously_settled`.
+    /// `previously_settled` is the time up to which occurrences were settled before this fold.
     #[inline(always)]
     fn fold(mut self, old: &[u8], previously_settled: i64, sample: Option<Sample<'_>>) {
         // Copy the old occurrences, with the sample at the place of its time.

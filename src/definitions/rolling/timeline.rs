@@ -1,9 +1,9 @@
 //! The format that the series of a window state share: items in the order of their event times, newest first.
 //!
-//! A window state summarises the events of one entity, with a *series* for each aggregated value. Of items
-//! with equal times, the one that was admitted later comes first. An item begins with the low 4 or 5 bytes of
-//! its time. The high bytes follow from the entity's newest time, so items can be copied unchanged when that
-//! time advances.
+//! A window state summarises the events of one entity, such as a card, for its rolling features. It has a
+//! *series* for each aggregated value. Of items with equal times, the one that was admitted later comes
+//! first. An item begins with the low 4 or 5 bytes of its time. The high bytes follow from the entity's
+//! newest time, so items can be copied unchanged when that time advances.
 //!
 //! Two times bound what a series has to keep. An event may be behind the newest by up to the *lateness* and
 //! still get features, so no window ends before the [settled](Timeline::settled) time. The longest window
@@ -115,7 +115,8 @@ impl<'a> Timeline<'a> {
         items.split_at(end)
     }
 
-    /// The items of `stride` bytes that are later than `floor`.
+    /// The items of `stride` bytes that are later than `floor`. Unlike [`split`](Self::split), it scans from
+    /// the old end, where only few items are dropped.
     #[inline(always)]
     pub(super) fn after(&self, items: &'a [u8], stride: usize, floor: i64) -> &'a [u8] {
         let mut end = items.len();

@@ -1,5 +1,6 @@
-//! The series for `first` and `last`: the values of an entity's events, newest first. Each is packed as its
-//! time, its length (LEB128) and its bytes.
+//! The series (the packed events of one entity) for the rolling features `first` and `last`. It has the
+//! values of those events, newest first. Each *sample* is packed as its time, its length (LEB128) and its
+//! bytes.
 //!
 //! The series keeps only the values that a window can begin or end with. The newest events are kept exactly.
 //! Older ones are thinned out: a value is dropped if its neighbours are no further apart than
@@ -71,7 +72,8 @@ pub(super) fn find<'a>(timeline: &Timeline<'a>, window: Window) -> Option<&'a [u
 }
 
 /// Appends the series in `timeline` to `out`, with the sample added. The result is packed for the newest time
-/// and the lateness of `next`.
+/// of `next`, and for its lateness: the time by which an event may be behind the newest and still get
+/// features.
 pub(super) fn fold<'a>(
     timeline: &Timeline<'a>,
     next: &Timeline<'_>,
@@ -87,7 +89,8 @@ pub(super) fn fold<'a>(
 
     while let Some(current) = older {
         if kind == SeriesKind::Last && current.time <= next.settled() {
-            // No window can end before this value, so no older one can be its last.
+            // This value is older than the lateness, so no window can end before it, and no older value can
+            // be a window's last.
             push(current, next, out);
             return;
         }
@@ -120,7 +123,7 @@ pub(super) fn erase(timeline: &Timeline<'_>, is_erased: &mut dyn FnMut(Tag) -> b
 }
 
 /// One step of merging a `new` sample into the packed ones: takes whichever comes next, newest first. Packed
-/// samples end at `floor`.
+/// samples at or before the time `floor` are too old for any window, and end the merge.
 #[inline(always)]
 pub(super) fn take_merged<'a>(
     timeline: &Timeline<'_>,

@@ -181,8 +181,8 @@ impl<'a> WindowState<'a> {
         }
     }
 
-    /// Folds a reversal, the event that takes a label back. It neither moves the newest time nor confirms it,
-    /// so it makes no row late. It does not create a window state.
+    /// Folds a reversal, the event that takes back a label such as a chargeback. It neither moves the newest
+    /// time nor confirms it, so it makes no row late. It does not create a window state.
     #[cold]
     fn with_reversal(self, layout: &Layout, event: Event<'_>) -> Vec<u8> {
         let Some(newest) = self.newest() else { return Vec::new() };
@@ -274,7 +274,8 @@ impl<'a> WindowState<'a> {
             push_section(&mut out, |out| match timeline.series {
                 // Only a traced series stores the entities that its values came from.
                 series if !series.is_traced => out.extend_from_slice(bytes),
-                // A retired series cannot be parsed without its windows, and nothing reads it.
+                // A retired series, whose features were all removed, cannot be parsed without its windows,
+                // and nothing reads it.
                 series if series.windows_ms.is_empty() => {}
                 series if series.is_of_labels => ledger::erase(&timeline, is_erased, out),
                 _ => values::erase(&timeline, is_erased, out),

@@ -1,6 +1,7 @@
 //! The last step of compiling a columnar program: dead code elimination and memory allocation.
 //!
-//! Each instruction writes its result to a range of columns in one working buffer. One pass in program order
+//! Such a program runs a model on many rows at once, and a *column* holds one element for each of them. Each
+//! instruction writes its result to a range of columns in one working buffer. One pass in program order
 //! assigns these ranges, and reuses a range once its last reader has run, which keeps the buffer small.
 //!
 //! Removing a dead instruction also removes its checks: an invalid index is not reported if no output depends
@@ -25,6 +26,7 @@ pub(super) fn allocate(instructions: &mut Vec<Instruction>, outputs: &mut [Outpu
     for index in (0..instructions.len()).filter(|&index| is_used[index]) {
         let (earlier, rest) = instructions.split_at_mut(index);
         let layout = &mut rest[0].layout;
+        // The buffer is measured in `f64` columns, each of which has space for two `f32` columns.
         let size = layout.width.div_ceil(layout.precision.density());
         let start = free.get_mut(&size).and_then(Vec::pop).unwrap_or(end);
         layout.place = start..start + size;

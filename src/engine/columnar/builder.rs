@@ -1,4 +1,4 @@
-//! A columnar program under construction.
+//! The builder of a columnar program, the compiled form of a model that treats each row separately.
 //!
 //! The program computes a *tile* of rows at a time. A *column* holds one element for each row of the tile,
 //! and a row's position in it is its *lane*. Lowering rules pass [`Term`]s (columns or constants) to the
@@ -39,6 +39,7 @@ pub(crate) struct Builder {
     /// The operator that is being lowered.
     pub(super) operator: String,
     pub(super) cost: RowCost,
+    /// The smallest batch for which the program is valid. Smaller ones are left to the interpreter.
     pub(super) min_rows: usize,
     /// The minimum tile size, raised by kernels that are slow with few lanes.
     pub(super) min_lanes: usize,
@@ -65,6 +66,7 @@ impl Builder {
         Math { builder: self, precision }
     }
 
+    /// The elements of a compile-time tensor as terms.
     pub(super) fn terms(&mut self, symbol: &Symbol) -> Option<Vec<Term>> {
         match &symbol.content {
             Content::Constant(tensor) => self.literals(&tensor.data),

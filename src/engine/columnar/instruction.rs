@@ -107,7 +107,8 @@ impl<'a> Tile<'a> {
         T::of(self.inputs[input])?.get(self.first * width..(self.first + self.rows) * width)
     }
 
-    /// The string that a lane refers to.
+    /// The string with index `number` in the program's list. For a string of an input, `lane` selects the
+    /// row.
     #[inline]
     pub(super) fn text(&self, number: f32, lane: usize) -> Option<&'a String> {
         match self.texts.get(number as u32 as usize)? {
@@ -118,7 +119,7 @@ impl<'a> Tile<'a> {
         }
     }
 
-    /// Fills the lanes beyond the rows.
+    /// Fills the lanes beyond `rows` with copies of the last row.
     pub(super) fn pad<T: Copy>(&self, columns: &mut [T]) {
         if self.rows < self.lanes {
             for column in columns.chunks_exact_mut(self.lanes) {

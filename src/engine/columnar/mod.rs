@@ -71,7 +71,9 @@ struct RowCost {
 }
 
 impl Program {
-    /// Computes the outputs, or bails out. The inputs fit their ports, apart from the number of rows.
+    /// Computes the outputs, or bails out. The caller has checked the inputs against the model's
+    /// declarations, apart from the number of rows. `finished` is called after each instruction, for
+    /// profilers.
     pub(crate) fn run<'a>(
         &'a self,
         inputs: &'a [TensorView<'a>],

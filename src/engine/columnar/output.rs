@@ -96,6 +96,8 @@ impl Output {
     fn store_numbers(&self, tile: &Tile<'_>, memory: &[f64], data: &mut Data) -> Option<()> {
         let singles = || &cast_slice::<f64, f32>(memory)[self.span.elements(tile.lanes)];
         let doubles = || &memory[self.span.elements(tile.lanes)];
+        // Adding the bias moves an integer into the low bits of the float. Unlike a cast, this vectorises
+        // with AVX2.
         let integer =
             |value: f64| (value + INTEGER_BIAS).to_bits().wrapping_sub(INTEGER_BIAS.to_bits()) as i64;
         let width = self.span.len as usize;

@@ -67,8 +67,8 @@ impl Precision {
 /// Integers are smaller than this in magnitude, so that `f64` computes their sums, quotients and remainders
 /// exactly.
 pub(super) const INTEGER_LIMIT: i64 = 1 << 51;
-/// Adding this to an integer within the limit moves the integer into the low bits: a conversion that AVX2 can
-/// vectorise.
+/// Adding this float to an integer within the limit moves the integer into the low bits of the mantissa. That
+/// converts between `i64` and `f64` in a way that AVX2 can vectorise.
 pub(super) const INTEGER_BIAS: f64 = (3 * INTEGER_LIMIT) as f64;
 
 /// One column of an instruction's result.

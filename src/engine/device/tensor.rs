@@ -312,7 +312,8 @@ impl DeviceTensor {
         let shape = self.resized(axis, size)?;
 
         budget::computed(self.len() * copies.max(1))?;
-        // Apart from reductions of contiguous lanes, these take a view of each slice along the axis.
+        // burn-ndarray builds a view of each slice along the axis, except when it reduces contiguous
+        // elements.
         if matches!(op, Prod | CumSum | CumProd) || axis + 1 < shape.len() {
             self.charge_on_cpu(self.shape[axis].saturating_mul(INDEX_COST))?;
         }

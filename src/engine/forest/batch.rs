@@ -1,9 +1,10 @@
-//! Evaluates a compiled forest on a batch of rows.
+//! Evaluates a compiled forest of decision trees on a batch of rows.
 //!
 //! A few rows are evaluated one by one, each through eight trees at a time. More rows are cut into *tiles* of
 //! [`TILE`] rows, which pass through one tree at a time while its nodes are in the cache. Either way, the
 //! compared features are first copied into *slots*, a traversal yields the *payload* of a leaf (its weight,
-//! or an index of its weights), and a [`Fold`] accumulates the weights of each target.
+//! or an index of its weights), and a [`Fold`] accumulates the weights of each *target*, an output of the
+//! forest.
 
 use smallvec::SmallVec;
 
@@ -48,6 +49,7 @@ pub(super) fn sum<X: Scalar, I: Index>(forest: &Forest<X>, flat: &Flat<X, I>, ba
     }
 }
 
+/// Cuts the batch into tiles and single rows, and evaluates each.
 fn fold<X: Scalar, I: Index, F: Fold<X>>(forest: &Forest<X>, flat: &Flat<X, I>, batch: Batch<'_, X>) {
     let Batch { rows, x: (x, from), out: (out, to) } = batch;
     let mut first = 0;
@@ -63,6 +65,7 @@ fn fold<X: Scalar, I: Index, F: Fold<X>>(forest: &Forest<X>, flat: &Flat<X, I>, 
     }
 }
 
+/// Evaluates one row. It descends [`LANES`] trees at a time, and the remaining trees one by one.
 fn fold_row<X: Scalar, I: Index, F: Fold<X>>(forest: &Forest<X>, flat: &Flat<X, I>, batch: Batch<'_, X>) {
     let mut row = SmallVec::<[[X; 1]; 64]>::new();
     row.resize(forest.slots.count(), [X::LEAST]);
@@ -90,7 +93,7 @@ fn fold_row<X: Scalar, I: Index, F: Fold<X>>(forest: &Forest<X>, flat: &Flat<X, 
     }
 }
 
-/// Not inlined, so that both index types share it.
+/// Evaluates one tile of rows. Not inlined, so that both index types share it.
 #[inline(never)]
 fn fold_tile<X: Scalar, F: Fold<X>>(forest: &Forest<X>, leaves: &Leaves, trees: usize, batch: Batch<'_, X>) {
     let Batch { rows, x, out: (out, to) } = batch;
@@ -98,6 +101,7 @@ fn fold_tile<X: Scalar, F: Fold<X>>(forest: &Forest<X>, leaves: &Leaves, trees: 
     let at = leaves.strides(width);
     scratch::with(width * TILE, |sums: &mut [F::Sum]| {
         sums.fill(F::start(0.0));
+        // Only this aggregate starts from the base value. The others add it at the end.
         if forest.aggregate == Aggregate::Running {
             for (target, base) in forest.base.iter().enumerate() {
                 (0..rows).for_each(|row| sums[target * at.column + row * at.row] = F::start(*base));
@@ -151,7 +155,9 @@ fn each_tree<X: Scalar, I: Index>(
         let mut leaves = [X::LEAST; TILE];
         for ((tree, root), small) in flat.trees.iter().enumerate().zip(flat.small.iter()) {
             let cells = &flat.cells[root.cell as usize..];
-            // Try QuickScorer, then the binned kernel. A tree that neither handles is descended node by node.
+            // Try the two methods that evaluate every split for all rows at once: QuickScorer, for trees with
+            // few leaves, and then the binned kernel, which compares features reduced to one byte. A tree
+            // that neither handles is descended node by node.
             let is_done = small.is_some_and(|small| rows > TILE / 2 && small.reach(cells, tile, &mut leaves))
                 || is_binned && vectorized!(flat.binned.reach(tree, registers, &mut leaves));
             if !is_done && rows > TILE / 2 {

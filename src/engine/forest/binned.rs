@@ -1,4 +1,5 @@
-//! Trees evaluated bottom-up on one byte per row, without gathers.
+//! Evaluates decision trees bottom-up on one byte per row. A descent from the root loads a different node for
+//! each row, whereas this method does the same work for all rows, and so vectorises.
 //!
 //! A *tile* is a group of 64 rows that are evaluated together, and a *slot* is one of the features that the
 //! trees compare. A leaf's *payload* is its weight, or an index of its weights.
@@ -74,6 +75,7 @@ struct Split {
 /// A tree without repeated nodes, before the bins are known.
 #[derive(Default)]
 struct Draft<X> {
+    /// The slot, the threshold and the two children of each split.
     splits: Vec<(usize, X, [Child; 2])>,
     leaves: Vec<X>,
 }
@@ -116,7 +118,8 @@ impl<X: Scalar> Draft<X> {
     }
 }
 
-/// The cost of a descent, measured in splits.
+/// The estimated cost of descending a tree, measured in splits. The number of levels lies halfway between
+/// `crowded`, by which many rows have reached a leaf, and the full depth.
 fn descent(root: &Root) -> usize {
     SPLITS_PER_LEVEL * (root.crowded + root.depth + 2) as usize / 2
 }
@@ -162,6 +165,7 @@ impl<X: Scalar> Binned<X> {
             Child::Split(number) => ((self.leaves + number) * TILE) as u16,
         };
         let split = |(number, (slot, threshold, children)): (usize, (usize, X, [Child; 2]))| {
+            // Of the slot's columns, the last one that starts at or below the threshold contains it.
             let column = self
                 .columns
                 .partition_point(|(other, thresholds)| (*other, thresholds[0]) <= (slot, threshold))
@@ -186,6 +190,7 @@ impl<X: Scalar> Binned<X> {
         self.min_rows.is_some_and(|least| rows >= least.max(MIN_ROWS))
     }
 
+    /// The number of registers that the caller must provide to `prepare` and `reach`.
     pub(super) fn registers(&self) -> usize {
         self.columns.len() + NODE_BYTES / TILE
     }
@@ -248,6 +253,7 @@ impl<X: Scalar> Binned<X> {
     }
 }
 
+/// For each row, the byte of `left` if the row's bin is at most `bin`, else that of `right`.
 #[inline(always)]
 fn blend(bins: &Register, bin: i8, left: &[u8], right: &[u8]) -> Register {
     let mut result = [0; TILE];
@@ -258,7 +264,8 @@ fn blend(bins: &Register, bin: i8, left: &[u8], right: &[u8]) -> Register {
     result
 }
 
-/// The distinct thresholds of each slot, in order.
+/// The distinct thresholds of each slot, in order, cut into columns. `n` thresholds make `n + 1` bins, so a
+/// column has at most 255.
 fn columns<'a, X: Scalar>(drafts: impl Iterator<Item = &'a Draft<X>>) -> Vec<(usize, Vec<X>)> {
     let mut slots: BTreeMap<usize, Vec<X>> = BTreeMap::new();
     for (slot, threshold, _) in drafts.flat_map(|draft| &draft.splits) {

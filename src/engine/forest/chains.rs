@@ -8,7 +8,7 @@ use std::borrow::Cow;
 
 use super::ensemble::{Mode, Node, Set, Tree};
 
-/// `x[feature] == value` with a finite value.
+/// One test of a chain: `x[feature] == value`, with a finite value.
 #[derive(Clone, Copy)]
 struct Link {
     feature: u32,
@@ -33,6 +33,7 @@ fn link(tree: &Tree, at: u32) -> Option<Link> {
 /// first.
 pub(super) fn merged<'t>(tree: &'t Tree, order: &[u32]) -> Cow<'t, Tree> {
     let mut merged = Cow::Borrowed(tree);
+    // Nodes may be shared, so count the parents of each.
     let mut parents = vec![0_u32; tree.nodes.len()];
     for children in order.iter().filter_map(|index| tree.nodes[*index as usize].children()) {
         for child in children {
@@ -70,6 +71,7 @@ pub(super) fn merged<'t>(tree: &'t Tree, order: &[u32]) -> Cow<'t, Tree> {
     merged
 }
 
+/// The set of exactly these numbers: each becomes a half-open interval that holds no other float.
 fn set_of(mut values: Vec<f64>) -> Set {
     values.sort_unstable_by(f64::total_cmp);
     values.dedup();

@@ -23,7 +23,7 @@ pub(super) struct Flat<X, I> {
     /// In summation order: file order if that affects the result, otherwise deepest first, so that adjacent
     /// trees have similar depths.
     pub(super) trees: Vec<Root>,
-    /// The maximum depth in each group of eight adjacent trees.
+    /// The maximum depth in each group of eight adjacent trees, which a single row descends together.
     pub(super) depths: Vec<u32>,
     pub(super) leaves: Leaves,
     /// The tables of QuickScorer, for the trees with few leaves.
@@ -89,6 +89,7 @@ fn size(tree: &Tree) -> usize {
     tree.nodes.iter().map(edges).fold(nodes, usize::saturating_add)
 }
 
+/// The number of columns that a row needs for this node: its feature index plus one.
 fn last_column(node: &Node) -> usize {
     match node {
         Node::Split { feature, .. } | Node::Member { feature, .. } => *feature as usize + 1,
@@ -109,6 +110,7 @@ pub(super) fn lower<X: Scalar>(ensemble: &Ensemble, limits: &Limits) -> Result<V
         trees.push((number, lowered));
     }
 
+    // A running sum is rounded after each tree, so its trees must keep the order of the file.
     if ensemble.aggregate != Aggregate::Running {
         cold_sort_by_key(&mut trees, |(_, tree)| std::cmp::Reverse(tree.depth()));
     }
@@ -147,6 +149,8 @@ impl<X: Scalar, I: Index> Flat<X, I> {
         Some(Flat { cells, trees, depths, leaves: leaves.finish(), small, binned })
     }
 
+    /// An upper bound on the work for one row: a step for each level, and those for adding the leaves'
+    /// weights.
     pub(super) fn steps(&self) -> usize {
         let weights = self.leaves.steps();
         self.trees.iter().map(|root| root.depth as usize + weights).sum()

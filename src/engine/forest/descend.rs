@@ -16,9 +16,10 @@ use super::{
     scalar::Scalar,
 };
 
-/// The steps before the first check for finished descents, and between later checks. Few leaves of a deep
-/// tree are at its full depth.
+/// The steps before the first check for finished descents. Checking pays because few leaves of a deep tree
+/// are at its full depth.
 const SURE: u32 = 6;
+/// The steps between later checks.
 const MORE: u32 = 3;
 
 /// Descends `N` lanes through trees of at most `depth` levels and returns the leaf payloads. Each lane has
@@ -68,7 +69,7 @@ pub(super) fn descend_tile<X: Scalar, I: Index>(
 
         let steps = MORE.min(root.depth - taken);
         // The last group of eight may include finished or duplicate rows; extra steps do not change their
-        // results.
+        // results. Row numbers are below `ROWS`, so `% ROWS` only spares a bounds check.
         for lanes in under_way[..count.next_multiple_of(LANES)].as_chunks::<LANES>().0 {
             let from: [usize; LANES] = std::array::from_fn(|lane| at[lanes[lane] % ROWS]);
             let to = walk(cells, from, steps, |lane, slot| tile[slot][lanes[lane] % ROWS]);

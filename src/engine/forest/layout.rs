@@ -1,11 +1,16 @@
-//! The memory layout of a compiled forest: one array of small nodes (*cells*) for all trees, with siblings
-//! adjacent and after their parents. Before a descent, the features that the trees compare are copied into
-//! *slots*.
+//! The memory layout of a compiled forest of decision trees: one array of small nodes (*cells*) for all
+//! trees, with siblings adjacent and after their parents. Before a row descends the trees, the features that
+//! they compare are copied into a short array, whose entries are the *slots*.
 //!
-//! A descent repeats `at += step + !(x[slot] <= threshold)` once per level. A leaf's step is zero, and its
-//! slot holds the constant [`Scalar::LEAST`], which is `<=` any payload stored in the leaf's threshold. So no
-//! input, not even NaN, moves a row off a leaf. Splits that send NaN left read a separate slot, in which NaN
-//! is replaced by that constant.
+//! A descent needs no branch: it repeats `at += step + !(x[slot] <= threshold)` once per level. A leaf's step
+//! is zero, and in place of a threshold it stores its *payload*, a weight or an index of weights. Its slot
+//! holds the constant [`Scalar::LEAST`], which is `<=` any payload. So no input, not even NaN, moves a row
+//! off a leaf. Splits that send NaN left read a separate slot, in which NaN is replaced by that constant.
+//!
+//! The input is a [`Lowered`] tree, which has only `<=` splits and lists children *before* their parents. Its
+//! nodes may be shared: equal leaves are merged, and all comparisons that test one set of categories lead to
+//! the same two subtrees. A node can therefore have several parents, and a different sibling under each.
+//! [`Pairs`] handles this by placing pairs of siblings instead of single nodes.
 
 use std::collections::{BTreeSet, HashMap, hash_map::Entry};
 
@@ -22,7 +27,7 @@ use super::{
 pub(super) struct Cell<X, I> {
     /// A split's threshold, or a leaf's payload: its weight, or an index of its weights.
     pub(super) threshold: X,
-    /// The index of the compared value in the expanded row; see [`Slots`].
+    /// The index of the slot that holds the compared value; see [`Slots`].
     pub(super) slot: I,
     /// The offset to the left child; the right child follows it. Zero in a leaf.
     pub(super) step: I,
@@ -51,9 +56,10 @@ impl<X, I: Index> Cell<X, I> {
     }
 }
 
-/// The layout of an expanded row: the columns that splits compare, then the constant.
+/// The assignment of slots: first the features that splits compare, then the constant [`Scalar::LEAST`].
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Slots {
+    /// The number of columns that an input row must have.
     pub(super) features: usize,
     /// For each slot: whether NaN is replaced by the constant, and the source column. Sorted.
     sources: Vec<(bool, u32)>,
@@ -74,15 +80,18 @@ impl Slots {
         self.sources.len() + 1
     }
 
+    /// The slot that a split on `feature` reads.
     fn of(&self, feature: u32, nan_left: bool) -> usize {
         self.sources.partition_point(|source| *source < (nan_left, feature))
     }
 
+    /// The slot of the constant, which leaves read.
     fn constant(&self) -> usize {
         self.sources.len()
     }
 
-    /// Lays out the first `rows` rows of a matrix. The other lanes are unspecified.
+    /// Copies the first `rows` rows of the matrix `x` into `slots`, each of which has space for `N` rows. The
+    /// values beyond `rows` are unspecified.
     #[inline]
     pub(super) fn load<X: Scalar, const N: usize>(
         &self,
@@ -97,6 +106,7 @@ impl Slots {
                 _ => (0..rows).for_each(|row| slot[row] = column[row * at.row]),
             }
             if nan_left {
+                // NaN fails the comparison, and so becomes the constant.
                 slot.iter_mut().for_each(|value| *value = if *value > X::LEAST { *value } else { X::LEAST });
             }
         }
@@ -117,6 +127,7 @@ pub(super) fn append<X: Scalar, I: Index>(
     let start = cells.len();
     cells.resize(start + 1 + 2 * pairs.order.len(), Cell::default());
 
+    // Writes a node to the cell `at`, counted from the root. Returns false if a field cannot represent it.
     let mut put = |at: usize, node: u32| {
         let (threshold, slot, step) = match tree.nodes[node as usize] {
             Lean::Leaf { first, count } => (keep(first, count), slots.constant(), 0),
@@ -141,7 +152,9 @@ pub(super) fn append<X: Scalar, I: Index>(
 /// The distinct sibling pairs of a tree, and the cell index of each. A node that occurs in several pairs is
 /// duplicated, but its descendants are not.
 struct Pairs {
+    /// The pairs, keyed by the indices of their left and right node in the lowered tree.
     at: HashMap<(u32, u32), Pair>,
+    /// The keys of `at`, in the order of their cells.
     order: Vec<(u32, u32)>,
 }
 
@@ -158,6 +171,9 @@ impl Pairs {
         let mut pairs = Pairs { at: HashMap::new(), order: Vec::new() };
         level[tree.root as usize] = Some(0);
 
+        // Children come before their parents in `nodes`, so going backwards visits all parents of a node
+        // first, and its level is final when it is reached. A node without a level is unreachable from the
+        // root.
         for (index, node) in tree.nodes.iter().enumerate().rev() {
             let (Some(above), Lean::Split { left, right, .. }) = (level[index], node) else { continue };
             let below = above + 1;
@@ -173,7 +189,8 @@ impl Pairs {
             }
         }
 
-        // Ordering by the longest path puts a shared pair after all of its parents. Cell 0 is the root.
+        // Steps are unsigned, so a shared pair must come after all of its parents. Ordering by the longest
+        // path ensures that. Cell 0 is the root.
         cold_sort_by_key(&mut pairs.order, |pair| pairs.at[pair].level);
         for (number, pair) in pairs.order.iter().enumerate() {
             if let Some(pair) = pairs.at.get_mut(pair) {

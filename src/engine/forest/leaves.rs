@@ -25,11 +25,13 @@ const MAX_DENSE_TARGETS: usize = 32;
 /// The storage of leaf weights, which determines the meaning of a leaf cell's payload.
 #[derive(Clone, Debug)]
 pub(super) enum Leaves {
-    /// The weight itself, for the one target that each tree has.
+    /// The payload is the weight itself. `targets` has the one target of each tree.
     Scalar { targets: Vec<u32> },
-    /// The start of `chunks` chunks in `table`, with a weight for every target. Equal leaves share them.
+    /// The payload is the index of the first of `chunks` chunks in `table`, which hold a weight for every
+    /// target. Equal leaves share them.
     Dense { table: Vec<[f64; CHUNK]>, chunks: usize },
-    /// An index into `ranges`.
+    /// The payload is an index into `ranges`, which has the start and end of each leaf's entries in
+    /// `weights`.
     Sparse { ranges: Vec<(u32, u32)>, weights: Vec<Weight> },
 }
 
@@ -54,6 +56,8 @@ impl<'e> LeavesBuilder<'e> {
             }
             None => Leaves::Sparse { ranges: Vec::new(), weights: Vec::new() },
         };
+        // `f64::min` and `f64::max` ignore NaN, and adding -0.0 changes no number, not even the sign of a
+        // zero.
         let neutral =
             if matches!(ensemble.aggregate, Aggregate::Min | Aggregate::Max) { f64::NAN } else { -0.0 };
         LeavesBuilder { leaves, current: &[], neutral, starts: HashMap::new() }
@@ -126,6 +130,7 @@ fn is_dense(ensemble: &Ensemble) -> bool {
     let leaves = || ensemble.trees.iter().flat_map(leaves_of);
     let weights: usize = ensemble.trees.iter().map(|tree| tree.weights.len()).sum();
     ensemble.targets <= MAX_DENSE_TARGETS
+// The second bound keeps every index into the table exact as an `f32` payload.
         && leaves().count() * ensemble.targets.div_ceil(CHUNK) <= weights.min(1 << f32::MANTISSA_DIGITS)
         && leaves().flatten().all(|leaf| leaf.is_sorted_by(|a, b| a.target < b.target))
 }

@@ -45,6 +45,7 @@ impl<X: Scalar> Lowered<X> {
         }
     }
 
+    /// Lowers the nodes in `order`, which lists children before their parents.
     fn in_order(tree: &Tree, order: Vec<u32>) -> Result<Lowered<X>> {
         let mut lowered = Lowered { nodes: Vec::with_capacity(order.len()), depths: Vec::new(), root: 0 };
         lowered.depths.reserve(order.len());
@@ -94,6 +95,8 @@ impl<X: Scalar> Lowered<X> {
         (self.nodes.len() - 1) as u32
     }
 
+    /// Lowers a comparison with `threshold`. Like the methods below, it returns the index of the resulting
+    /// node, which is one of the children if the outcome is constant.
     fn compare(&mut self, fork: Fork, mode: Mode, threshold: f64) -> u32 {
         match mode {
             Mode::Neq => self.equal(Fork { nan_yes: true, ..fork }.inverted(), threshold),
@@ -153,6 +156,8 @@ impl<X: Scalar> Lowered<X> {
             return if inside { fork.yes } else { fork.no };
         };
         let yes = self.between(fork, below, inside);
+        // The values just above `edge` have passed `below.len() + 1` edges, each of which enters or leaves
+        // the set.
         let no = self.between(fork, above, inside ^ (below.len() % 2 == 0));
         self.at_most(Fork { yes, no, ..fork }, X::floor_below(*edge))
     }

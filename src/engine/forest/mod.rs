@@ -1,4 +1,6 @@
-//! Tree ensembles, compiled to one flat forest with branchless traversal.
+//! Evaluates ensembles of decision trees, such as random forests and boosted models. All trees are compiled
+//! to one flat array of nodes, which rows traverse without branches. Each row reaches one leaf per tree, and
+//! the weights of those leaves are combined for each *target*, an output of the ensemble.
 //!
 //! [`Ensemble`] is the decoded form and [`Forest`] the executable one. Both send each row to the same leaves
 //! for all values, including NaN and infinities. Weights are summed in a fixed order, so a row's result does
@@ -35,6 +37,7 @@ pub(crate) const TILE: usize = quickscorer::ROWS;
 #[derive(Clone, Debug)]
 pub struct Forest<X> {
     trees: Trees<X>,
+    /// The features that the trees compare, and their positions in the copy of a row that a traversal reads.
     slots: Slots,
     targets: usize,
     aggregate: Aggregate,

@@ -25,8 +25,8 @@ impl Body {
     }
 }
 
-/// Sets the input types of a node's subgraphs. Formal inputs take `formals`; captures take the outer value's
-/// type and constant.
+/// Sets the input types of a node's subgraphs. The formal inputs get the types in `formals`. A capture gets
+/// the type of the outer value, and its tensor if that is a constant.
 pub(super) fn bind(graph: &Graph, node: &mut Node, formals: &[Type]) {
     let Node { inputs, attributes, .. } = node;
     for body in attributes.values_mut().filter_map(Attribute::body_mut) {

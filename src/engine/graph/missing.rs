@@ -55,6 +55,7 @@ impl Graph {
                 return known.first().copied().map(Missing::Text);
             }
 
+            // NaN is expected if some reader tests for it, or if every reader handles it.
             let is_tested = readers.iter().any(|reader| self.nodes[*reader].op.name == "IsNaN");
             let is_known =
                 is_tested || (!readers.is_empty() && readers.iter().all(|reader| takes_nan[*reader]));

@@ -51,7 +51,8 @@ impl Sequences {
         Sequences { known: HashMap::new(), budget }
     }
 
-    /// Returns equivalent nodes that use no sequence; `None` if the node stays.
+    /// Returns equivalent nodes that use no sequence; `None` if the node stays. `fixed` evaluates the
+    /// positions and sizes that depend only on constants.
     pub(super) fn resolve(&mut self, graph: &mut Graph, node: &mut Node, fixed: &mut Fixed<'_>) -> Replaced {
         let ("ai.onnx", name) = node.op.parts() else { return Ok(None) };
         match name {
@@ -97,6 +98,7 @@ impl Sequences {
             Sequence::Tensors(tensors) => tensors,
         };
 
+        // Reads the position from input number `input`. It is `default` if absent, and must be below `end`.
         let mut position = |input, default, end| {
             position(graph, node, input, fixed).and_then(|at| placed(at, tensors.len(), default, end))
         };

@@ -22,6 +22,7 @@ use super::{
 /// Infers all types, or fails with the list of all unsupported operators.
 pub(crate) fn infer(graph: &mut Graph, options: &Options) -> Result<(), Error> {
     let mut inference = Inference { options, refused: BTreeMap::new() };
+    // `spread` replaces each output of the model that is a sequence by its tensors.
     inference.graph(graph)?.spread(graph)?;
     let refused = inference.refused;
     if refused.is_empty() {
@@ -46,6 +47,7 @@ impl Inference<'_> {
     /// Infers the types of one graph, and returns its sequences. A node's subgraphs are inferred before its
     /// outputs.
     fn graph(&mut self, graph: &mut Graph) -> Result<Sequences, Error> {
+        // `fixed` evaluates constant expressions on demand, such as the condition of an `If`.
         let mut fixed = Fixed::new(self.options);
         let mut sequences = Sequences::new(self.options.limits.nodes);
         let mut waiting = VecDeque::from(std::mem::take(&mut graph.nodes));

@@ -80,7 +80,8 @@ impl Column {
         let all = list.values.len();
         match (self.seen(list.values), chosen.seen(list.values)) {
             (Some(seen), Some(chosen)) if list.has_words => seen == all && chosen < all,
-            // Plain codes next to an ordered category of the same size look like a category next to a count.
+            // Both columns have the same codes. The file then cannot tell a column of plain codes next to an
+            // ordered category from a category next to a count.
             (Some(seen), Some(chosen)) if seen == chosen && seen > 1 && !list.is_identity => true,
             // LightGBM drops rare categories, but is unlikely to drop the entire last quarter.
             (Some(seen), Some(chosen)) => seen > chosen || 4 * chosen < 3 * all,
@@ -146,7 +147,8 @@ pub(super) fn columns(
     let lists: Vec<_> = lists.iter().map(List::of).collect();
 
     let places = align(lists.len(), spare, |list, column| columns[column].evidence(&lists[list]))?;
-    // Fails if the rival columns allow a second alignment, since all score 0 and it would tie.
+    // In the second pass, each list may go to its chosen column or to a rival, and all score 0. So if the
+    // rivals allow another alignment, it ties and the call fails.
     align(lists.len(), spare, |list, column| {
         let chosen = places[list];
         (column == chosen || columns[column].rivals(columns[chosen], &lists[list])).then_some(0)

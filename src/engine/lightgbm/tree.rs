@@ -227,6 +227,7 @@ fn at_most(threshold: f64, zero_left: bool) -> Left {
 /// from -1 downwards.
 fn child(block: &Block<'_>, key: &str, node: i64, splits: usize) -> Result<u32, Error> {
     let place = if node < 0 {
+        // `!node` maps -1 to leaf 0, -2 to leaf 1, and so on. A tree has `2 * splits + 1` nodes.
         usize::try_from(!node).ok().map(|leaf| leaf.saturating_add(splits))
     } else {
         usize::try_from(node).ok().filter(|&node| node < splits)
@@ -286,7 +287,7 @@ fn categories(words: &[u32]) -> Set {
         let word = *word;
         (0..32).filter(move |bit| word >> bit & 1 == 1).map(move |bit| index as u32 * 32 + bit)
     };
-    // Categories are 32-bit signed integers, so they are below 2^31.
+    // Categories are 32-bit signed integers, so they are below 2^31 and fit into 2^26 words.
     let words = &words[..words.len().min(1 << 26)];
     let mut set = Set::of_categories(words.iter().enumerate().flat_map(bits));
 

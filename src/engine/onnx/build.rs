@@ -27,7 +27,7 @@ use super::{
     unreadable,
 };
 
-/// Builds the graph of a model.
+/// Builds the graph of a model. `census` has the sizes counted in the file, to which inlined functions add.
 pub(super) fn graph(model: ModelProto, census: Census, limits: &Limits) -> Result<Graph, Error> {
     let Some(proto) = model.graph else {
         return Err(unreadable("it holds no graph: it is empty or not an ONNX file"));
@@ -270,7 +270,8 @@ impl<'s, 'l> Builder<'s, 'l> {
     ) -> Result<Node, Error> {
         let name = name(&proto, index, scope);
         let op = OpName { domain: domain(&proto.domain), name: proto.op_type };
-        // ONNX Runtime assumes the newest ai.onnx.ml where an exporter forgot to import it.
+        // A missing import is no error, since ONNX Runtime accepts files whose exporter forgot to import
+        // ai.onnx.ml. It assumes the newest version then, whereas the node gets version 1 here.
         let version = scope.imports.get(&op.domain).copied().unwrap_or(1);
 
         let mut inputs = Vec::with_capacity(proto.input.len());

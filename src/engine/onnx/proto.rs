@@ -252,7 +252,7 @@ pub(crate) enum DimensionKind {
     Param(String),
 }
 
-/// A sequence, as golden outputs of a ZipMap are stored.
+/// A sequence. Golden samples, the test cases next to a model, store the expected output of a ZipMap as one.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct SequenceProto {
     #[prost(string, tag = "1")]

@@ -1,8 +1,8 @@
 //! The activations that can be fused into a dense layer: Relu, Sigmoid and Tanh.
 //!
-//! A native layer multiplies by *panels*, its weights packed for SIMD. Relu is applied inside that
-//! multiplication, and the others in a pass over its output. A layer that runs on burn, the tensor library,
-//! uses burn's own functions.
+//! The engine's own kernel for such a layer multiplies by *panels*, its weights packed for SIMD. Relu is
+//! applied inside that multiplication, and the others in a pass over its output. A layer that runs on burn,
+//! the tensor library, uses burn's own functions.
 
 use super::{elementary::Elementary, panel::Panels};
 use crate::device::Unary;

@@ -1,7 +1,11 @@
-//! Elementwise operators with broadcasting.
+//! The elementwise ONNX operators that combine several tensors, with broadcasting.
 //!
 //! Arithmetic: Add, Sub, Mul, Div, Mod, Pow, Sum, Mean, Max, Min. Comparisons: Equal, Less, LessOrEqual,
 //! Greater, GreaterOrEqual. Logic: And, Or, Xor.
+//!
+//! At load, a `*_types` function infers a node's output type, and [`arithmetic`], [`pow`], [`comparison`] or
+//! [`logic`] builds its kernel. The loops take each operand as an [`Of`], a pair of its shape and its
+//! elements.
 
 use super::{
     super::{

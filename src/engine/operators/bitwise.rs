@@ -21,6 +21,7 @@ enum Bitwise {
     Right,
 }
 
+/// Returns the type of an input, which must be an integer type.
 fn integer(spec: &Spec<'_>, input: usize) -> Result<DType, Refusal> {
     match spec.dtype(input)? {
         dtype if dtype.is_integer() => Ok(dtype),

@@ -1,4 +1,4 @@
-//! Cast and CastLike, and the conversions between element types that other operators use.
+//! The ONNX operators Cast and CastLike, and the conversions between element types that other operators use.
 
 use std::{fmt::Display, str::FromStr};
 
@@ -125,6 +125,7 @@ fn floats<T: Numeric + Into<f64>>(data: &[T], to: DType) -> Option<Data> {
     }
 }
 
+/// Casts integers as [`numbers`] does, and also to decimal strings.
 fn integers<T: Numeric + Display>(data: &[T], to: DType) -> Option<Data> {
     match to {
         DType::Str => Some(Data::Str(data.iter().map(T::to_string).collect())),

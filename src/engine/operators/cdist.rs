@@ -53,7 +53,8 @@ pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
-/// Sums squared differences in `f64`, so the distance from a row to itself is exactly 0.
+/// Returns the distances `[rows, others]`, which stay squared unless `root` is set. Sums squared differences
+/// in `f64`, so the distance from a row to itself is exactly 0.
 fn distances<T: Number>(left: &[T], right: &[T], [rows, others, columns]: [usize; 3], root: bool) -> Vec<T> {
     let mut out = Vec::with_capacity(rows * others);
     for row in 0..rows {

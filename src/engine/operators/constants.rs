@@ -61,6 +61,7 @@ pub(super) fn fill_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     Ok(vec![filler(spec)?.dtype()])
 }
 
+/// Builds the kernel of ConstantOfShape.
 pub(super) fn fill(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let value = filler(spec)?;
     let limit = spec.limits().elements;

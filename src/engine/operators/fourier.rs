@@ -110,6 +110,7 @@ fn transformed(
     let (before, along, after) = around(&shape, at);
 
     let Sides { inverse, one } = sides;
+    // A one-sided forward transform needs a real input, and a one-sided inverse needs a complex one.
     if one && inverse != (parts == Some(2)) {
         let given = if inverse { "complex" } else { "real" };
         return Err(format!("`onesided` requires a {given} input"));

@@ -1,4 +1,4 @@
-//! Support for `f16`.
+//! Support for `f16` in all operators, so that no kernel has to compute in that type.
 //!
 //! Operators that only move elements take `f16` as it is. Operators that compute receive `f32`, and a result
 //! is rounded only where it is read as `f16`. This is at least as accurate as rounding after every operator.
@@ -52,7 +52,8 @@ pub(super) fn widen(tensor: &Tensor) -> Result<Arc<Tensor>, Reason> {
 /// graph types as `f16`.
 pub(super) fn compile(operator: &Operator, spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let (types, width) = types(operator, spec)?;
-    // The nodes of a subgraph charge the budget for their own strings.
+    // A kernel that outputs strings is told the longest one in its attributes, so that the memory budget can
+    // bound its output. The nodes of a subgraph charge the budget for their own strings.
     let texts = types.contains(&DType::Str) && !spec.has_bodies();
 
     // Flag the outputs that the kernel computes as `f32`, but that the graph reads as `f16`.

@@ -1,9 +1,9 @@
 //! The matrix products: MatMul, Gemm, and Dense (internal), a native layer with constant weights.
 //!
-//! Gemm runs on burn, the tensor library, and so does MatMul, except for `f32` on the native backend. The
-//! native kernels multiply by *panels*: the right matrix, packed for SIMD. Dense packs its weights once, at
-//! load, while MatMul packs at each call. All of them charge their work to the run's budget before they
-//! compute.
+//! Gemm runs on burn, the tensor library, and so does MatMul, except for `f32` on the *native* backend, which
+//! prefers the engine's own kernels. Those multiply by *panels*: the right matrix, packed for SIMD. Dense
+//! packs its weights once, at load, while MatMul packs at each call. Before they compute, all of them charge
+//! the run's budget, which limits its memory and its work (in units of about a nanosecond).
 
 use std::sync::OnceLock;
 
@@ -152,6 +152,7 @@ pub(super) fn multiply(left: &DeviceTensor, right: &DeviceTensor) -> Result<Devi
         (left.reshape(&[left.len() / inner, inner])?, right.reshape(&[inner, columns])?)
     } else {
         let count: usize = factors.batch.iter().product();
+        // Each matrix costs at least `MATRIX_WORK`, so add what the charges for its elements leave of that.
         let charged = (rows * columns).saturating_mul(budget::COMPUTED + inner / budget::PRODUCTS);
         budget::work(count.saturating_mul(MATRIX_WORK.saturating_sub(charged)))?;
         left.charge_on_cpu(count.saturating_mul((rows + columns).saturating_mul(inner)))?;

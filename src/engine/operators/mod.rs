@@ -139,7 +139,7 @@ pub(super) fn compile(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     half::compile(table::find(spec)?, spec)
 }
 
-/// An element of the input of a tokenizer or an image decoder, for trial runs.
+/// An example element for the input of a tokenizer or an image decoder, for trial runs.
 #[cfg(feature = "media")]
 pub(super) fn example(spec: &Spec<'_>) -> Option<crate::Data> {
     match spec.dtype(0).ok()? {

@@ -48,6 +48,7 @@ pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
             ));
         }
 
+        // Inputs 2 to 4 are `max_output_boxes_per_class`, `iou_threshold` and `score_threshold`.
         let max_boxes = if args.has(2) { one(args.i64(2)?)?.max(0) } else { 0 };
         let rules = Rules {
             max_boxes: usize::try_from(max_boxes).unwrap_or(usize::MAX),

@@ -69,6 +69,8 @@ pub(super) fn padded_shape(
             format!("`pads` {before} and {after} are out of range for an axis of size {size}")
         })?);
 
+        // The other modes copy elements of the input, so they cannot pad an empty axis. They do not crop
+        // either.
         if mode != Mode::Constant && (before < 0 || after < 0 || size == 0 && before + after > 0) {
             return Err(format!(
                 "`pads` {before} and {after} on an axis of size {size} require `mode` constant"

@@ -122,7 +122,7 @@ pub(super) fn fold(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
-/// The output shape of a reduction.
+/// The shape that is left after reducing the `folded` axes. With `keep`, they remain with size 1.
 pub(super) fn left(shape: &[usize], folded: &[bool], keep: bool) -> Vec<usize> {
     let size = |(&size, &folded): (&usize, &bool)| match (folded, keep) {
         (false, _) => Some(size),

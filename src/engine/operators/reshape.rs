@@ -35,6 +35,7 @@ pub(super) fn dropout_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     Ok(vec![spec.dtype(0)?, DType::Bool])
 }
 
+/// Type inference for Shape and Size, which accept a tensor of any type.
 pub(super) fn index_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     spec.dtype(0)?;
     Ok(vec![DType::I64])

@@ -138,6 +138,7 @@ pub(super) fn slices(
     batch: usize,
 ) -> Result<(Vec<usize>, usize), Reason> {
     let misfit = || format!("`indices` of shape {:?} cannot index `data` of shape {shape:?}", chosen.shape());
+    // `depth` is the length of an index tuple, and `outer` is the shape in which the tuples are arranged.
     let (&depth, outer) = chosen.shape().split_last().ok_or_else(misfit)?;
     if batch > outer.len() || batch + depth > shape.len() || outer[..batch] != shape[..batch] {
         return Err(misfit());

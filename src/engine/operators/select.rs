@@ -1,9 +1,12 @@
 //! The ONNX operators Gather, GatherElements, Concat, Slice, Split, Transpose, Expand, Tile and Where.
 //!
-//! These operators only move elements, so every element type, including strings, uses the same loops, through
-//! `each_width!`. At load time, a `*_type` or `*_types` function infers a node's output types, and the
-//! function named after the operator builds its kernel. The functions that validate shapes also serve the
-//! kernels in `on_burn`.
+//! These operators only move elements, so all element types of one width share a loop: `each_width!` views
+//! numbers as unsigned integers of their width, and `unsigned().like(..)` views a second tensor in the same
+//! way.
+//!
+//! At load time, a `*_type` or `*_types` function infers a node's output types, and the function named after
+//! the operator builds its kernel. The functions that validate shapes also serve the kernels in `on_burn`,
+//! which run on the tensor library burn.
 
 use smallvec::SmallVec;
 

@@ -149,7 +149,7 @@ impl<'g> Spec<'g> {
     }
 
     /// Whether the model mixes `f16` and wider floats in the node's inputs. Always false after type
-    /// inference, when the engine itself stores some `f16` values as `f32`.
+    /// inference, because from then on the engine itself stores some `f16` values as `f32`.
     pub(super) fn mixes_halves(&self) -> bool {
         let given = |dtypes: &[DType]| {
             let kind = |id: &ValueId| &self.graph.value(*id).kind;

@@ -2,7 +2,7 @@
 //! those formats create this operator.
 //!
 //! The ensemble is compiled to a [`Forest`] at load time, which does the scoring. This file wraps it as a
-//! kernel and charges its memory and work to the budget.
+//! kernel and charges it to the budget, which limits the memory and work that a model may use.
 
 use std::sync::Arc;
 

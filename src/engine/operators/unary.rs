@@ -89,6 +89,7 @@ pub(super) fn bool_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     }
 }
 
+/// Type inference for IsNaN and IsInf.
 pub(super) fn test_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     float_types(spec).map(|_| vec![DType::Bool])
 }
@@ -98,6 +99,7 @@ impl Loops {
         Loops::named(&spec.op().name).map_or_else(|| with_attributes(spec), Ok)
     }
 
+    /// Uses the SIMD implementations for both float types.
     fn vector(single: Elementary, double: Double) -> Loops {
         Loops { f32: on_copy(move |data| single.apply(data)), f64: on_copy(move |data| double.apply(data)) }
     }

@@ -66,6 +66,8 @@ pub(super) fn window(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
+/// Builds the kernel of MelWeightMatrix. Its inputs are the number of bands, the length of the Fourier
+/// transform, the sample rate, and the lowest and highest frequency.
 pub(super) fn mel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let dtype = types(spec)?[0];
     let limit = spec.limits().elements;

@@ -123,7 +123,8 @@ impl Kernel {
             return (self.call)(args);
         }
 
-        // A kernel whose output is larger than its largest argument checks the budget itself.
+        // The slow path recounts the live bytes, and checks that an output as large as the largest argument
+        // would fit. A kernel with a larger output checks the budget itself.
         let largest = args.count()?;
         let longest = self.texts.map(|longest| longest.max(args.longest_text()));
         let mut call = || budget::ask(largest).and_then(|()| (self.call)(args));
@@ -142,7 +143,8 @@ pub(crate) struct Constant {
 }
 
 impl Constant {
-    /// A constant of a loaded model, which a burn kernel reads if `is_for_burn`.
+    /// Wraps a constant. If a burn kernel reads it (`is_for_burn`) and the budget allows, memory is reserved
+    /// to keep its copy on the device.
     pub(super) fn new(tensor: Arc<Tensor>, is_for_burn: bool) -> Self {
         let is_kept = is_for_burn && budget::hold(tensor.view().bytes()).is_ok();
         Constant { tensor, uploaded: is_kept.then(OnceLock::new) }

@@ -26,6 +26,7 @@ use super::{
 /// Calls a kernel outside of a plan, with constants as its arguments.
 pub(crate) fn evaluate(kernel: &Kernel, inputs: &[Option<Arc<Tensor>>]) -> Result<Vec<Tensor>, Reason> {
     let run = Run { rounds: &Cell::new(0), before: budget::alive() };
+    // These constants last for one call, so they reserve no memory for a copy on a device.
     let constants: Vec<_> =
         inputs.iter().flatten().map(|tensor| Constant::new(Arc::clone(tensor), false)).collect();
 

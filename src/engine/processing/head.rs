@@ -14,7 +14,7 @@ use crate::{
     },
 };
 
-/// The replacement of an output.
+/// The postprocessing that replaces one output of a graph.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Head<'a> {
     /// Gives [`EMBEDDING`].

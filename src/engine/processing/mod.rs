@@ -56,8 +56,8 @@ pub struct Processing<'a> {
     pub image: Option<Image>,
     /// The inputs that stay as they are. With a text or an image, the graph may have no others.
     pub inputs: Vec<&'a str>,
-    /// Outputs by name, each with the head that replaces it, if any. With a text or an image, the others are
-    /// dropped.
+    /// Outputs by name, each with the [`Head`] (pooling or an activation) that replaces it, if any. With a
+    /// text or an image, the outputs that are not listed are dropped.
     pub outputs: Vec<(&'a str, Option<Head<'a>>)>,
 }
 

@@ -31,8 +31,8 @@ pub struct Text<'a> {
     pub tokenizer: &'a str,
     /// Whether a row has two texts.
     pub is_pair: bool,
-    /// The most tokens of a row, with the special ones. Texts lose their ends; in a pair, the longer one does
-    /// first.
+    /// The maximum number of tokens in a row, including the special ones. Longer texts are cut at the end; in
+    /// a pair, the longer text is cut first.
     pub max_tokens: usize,
     /// Precedes the first text of each row.
     pub prefix: &'a str,
@@ -103,6 +103,7 @@ fn table_rows(graph: &GraphProto, ids: &str) -> Option<i64> {
             }
         } else if operator == "Gather"
             && rest.first().is_some_and(|indices| ids.contains(indices.as_str()))
+// Gather's only attribute is `axis`, and only axis 0 selects rows of the table.
             && node.attribute.iter().all(|axis| axis.i == 0)
             && let Some(rows) = table
         {

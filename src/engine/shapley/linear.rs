@@ -103,6 +103,7 @@ impl Analysis<'_> {
         let input = |at: usize| self.forms[(*node.inputs.get(at)?)?.index()].as_ref();
         let operator = node.op.parts();
         let Some(x) = input(0) else {
+            // The first input has no form, but it may be a constant, as in `1 - x`.
             return self.with_constant_first(operator, &row(spec, 0)?, input(1)?);
         };
 
@@ -215,6 +216,7 @@ impl Analysis<'_> {
         if x.margins.len() != 2 {
             return Some(x.with(Link::Positive));
         }
+        // The weights map the logits `[a, b]` to the margins `[a - b, b - a]`.
         Some(self.project(x, &[1.0, -1.0, -1.0, 1.0], false)?.with(Link::Logistic))
     }
 

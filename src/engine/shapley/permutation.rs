@@ -70,6 +70,7 @@ pub fn estimate<E>(
 fn shuffle(items: &mut [usize], state: &mut u64) {
     for last in (1..items.len()).rev() {
         *state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        // Multiplying and shifting scales the generator's upper 32 bits to an index in `0..=last`.
         items.swap(last, (((*state >> 32) * (last as u64 + 1)) >> 32) as usize);
     }
 }

@@ -28,8 +28,8 @@ use crate::{
     forest::{Node, Set, Tree},
 };
 
-/// A tree in breadth-first order: the root has the slot 0, and the children of split `k` have `2k + 1` and
-/// `2k + 2`.
+/// A tree prepared for TreeSHAP. A node's *slot* is its index in breadth-first order: the root has slot 0,
+/// and the children of split `k` have `2k + 1` and `2k + 2`.
 #[derive(Debug)]
 pub(super) struct ShapTree {
     splits: Vec<Split>,
@@ -46,7 +46,7 @@ struct Split {
     node: Node,
     feature: u32,
     slot: u32,
-    /// The slot below the previous edge on the same feature, or the root.
+    /// The slot of the node that the previous edge on the same feature leads to; 0 if there is no such edge.
     previous: u32,
     /// For each child, `z` of the feature.
     shares: [f64; 2],

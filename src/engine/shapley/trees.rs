@@ -79,6 +79,8 @@ pub(super) fn margins(graph: &Graph, options: &Options) -> Option<Vec<Margin>> {
             ("ai.onnx", "Div") if ensemble.is_some() => {
                 scale /= to_f64(spec.constant(1)?.view()).ok()?.first()?
             }
+            // A link leaves the margins as they are. After an argmax, though, the output no longer has one
+            // element for each margin.
             LINK if spec.link("link").ok()? != Link::Argmax => {}
             _ => return None,
         }

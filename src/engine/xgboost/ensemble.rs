@@ -156,7 +156,8 @@ fn trees(booster: Booster) -> Result<(Model, Option<Vec<Number>>), Error> {
     Ok((model, weights))
 }
 
-/// The base margin of each target.
+/// The base margin of each target, from the file's `base_score`. `untrained` says that the model has no
+/// trees.
 fn base(
     parameters: &Parameters,
     objective: Objective,
@@ -177,8 +178,8 @@ fn base(
         )));
     }
 
-    // Since 3.1, a base score that should have been estimated, in a model that was never trained, is already
-    // a margin.
+    // The base score is normally stored as a prediction. Since 3.1 there is an exception: if it was to be
+    // estimated from the labels, but the model was never trained, it is already a margin.
     let estimated = parameters.boost_from_average.as_deref().is_some_and(|flag| flag != "0");
     let plain = untrained && estimated && version >= (3, 1);
     let margin = |&score: &f32| if plain { score } else { objective.margin(score, version) };

@@ -80,7 +80,8 @@ pub(crate) async fn listen(shared: Arc<Shared>) {
         };
 
         let handshake = timeout(HANDSHAKE, accept(Arc::clone(&shared), socket));
-        // A node logs the failures of its own attempts. All others are strangers, such as port scanners.
+        // Failures are not logged here. A real peer logs its own failed attempts, and the rest come from
+        // strangers, such as port scanners.
         handshakes.extend(shared.spawn(async { drop(handshake.await) }));
 
         if handshakes.len() > MAX_HANDSHAKES
@@ -104,7 +105,8 @@ async fn accept(shared: Arc<Shared>, socket: TcpStream) -> io::Result<()> {
     Ok(())
 }
 
-/// Waits for the port. A node works without it, so the wait must not keep it from starting.
+/// Binds the TCP port, and retries while it is taken. A node works without it, over QUIC alone, so a failure
+/// must not keep the node from starting.
 async fn bind_when_free(at: SocketAddr) -> TcpListener {
     let mut bound = bind(at).inspect_err(|error| {
         tracing::warn!(

@@ -1,4 +1,5 @@
-//! TLS over TCP, at the number of the peer port: a cheaper way for one-way messages of the data lane.
+//! TLS over TCP, at the same port number as QUIC: a cheaper way for the one-way messages of the data lane,
+//! which carries replication.
 //!
 //! The sending thread encrypts a message and writes it to the socket. QUIC would wake a task at each end, and
 //! process acknowledgements in user space. But TCP retransmits a lone packet only after 200 ms, so nothing
@@ -6,7 +7,7 @@
 //!
 //! The TCP connections belong to the lane's QUIC connection, and end with it. The same node dials them, at
 //! the same address. Both ends must show the certificates of that connection, which are new in each process,
-//! so no hellos are needed.
+//! so the nodes need not identify themselves again.
 
 mod handshake;
 mod slot;

@@ -114,7 +114,8 @@ impl Slot {
                 }
                 Ok::<(), Refusal>(())
             };
-            // The dialler may have given up a connection that this end takes to be open.
+            // A newer stream replaces the one being served: the dialler may have given up a connection that
+            // this end takes to be open.
             stream = tokio::select! {
                 Err(refusal) = served => return Err(refusal),
                 newer = self.next_offer(quic) => newer,
@@ -144,15 +145,15 @@ impl Slot {
         let _open = CloseOnDrop { slot: self, metrics };
 
         tokio::select! {
-            // Before the reader, which may use up the task's budget.
-            biased;
-            error = poll_fn(|cx| self.outbox.poll_flush(cx)) => Ok(error.to_string()),
-            ended = receiver.deliver(reader, Lane::Data, metrics) => match ended {
-                Err(refusal) if refusal.reason == Reason::Protocol => Err(refusal),
-                Err(refusal) => Ok(refusal.text),
-                Ok(()) => Ok("the peer has closed the connection".to_owned()),
-            },
-        }
+        // The flush is polled before the reader, which may use up the task's cooperative budget in tokio.
+                    biased;
+                    error = poll_fn(|cx| self.outbox.poll_flush(cx)) => Ok(error.to_string()),
+                    ended = receiver.deliver(reader, Lane::Data, metrics) => match ended {
+                        Err(refusal) if refusal.reason == Reason::Protocol => Err(refusal),
+                        Err(refusal) => Ok(refusal.text),
+                        Ok(()) => Ok("the peer has closed the connection".to_owned()),
+                    },
+                }
     }
 }
 

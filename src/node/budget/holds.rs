@@ -4,6 +4,9 @@
 //! that the client has not read. The budget evicts holds in two cases: they have stalled while others were
 //! refused the memory ([`Holds::sweep`]), or unread answers have far outgrown their share ([`Holds::shed`]).
 //! Both return the callbacks that close the connections, for the caller to run outside of the budget's lock.
+//!
+//! The budget counts memory by *owner*, a kind of use such as requests or answers, and by *tenant*, usually a
+//! user.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -65,7 +68,8 @@ impl Holds {
         Some(hold.disconnect)
     }
 
-    /// Advances the time, and evicts the stalled holds that keep memory of these owners and tenants.
+    /// Advances the time by one sweep, and evicts the stalled holds that keep memory of the `contended`
+    /// owners and tenants, which others have been refused.
     pub(super) fn sweep(&mut self, contended: &[(MemoryOwner, Tenant)]) -> Vec<Disconnect> {
         self.sweeps += 1;
         let stalled = self.by_id.iter().take_while(|(_, hold)| self.sweeps - hold.since_sweep > STALL_SWEEPS);
@@ -77,7 +81,7 @@ impl Holds {
     }
 
     /// If answers exceed their capacity by half, evicts the oldest ones of the largest tenant until they fit.
-    /// The longest answer does not count, so that one of any size can be sent.
+    /// The longest answer does not count, so that an answer of any size can be sent.
     pub(super) fn shed(&mut self, capacity: usize) -> Vec<Disconnect> {
         let threshold = capacity + capacity / 2;
         if self.unsent <= threshold {

@@ -62,11 +62,12 @@ impl Ledger {
         BytesByOwner(MemoryOwner::ALL.map(|owner| self.held(owner) as u64))
     }
 
-    /// The bytes that the owner may hold now. It leaves as much free as it takes, which keeps memory for
-    /// rows.
+    /// The bytes that the owner may hold now. It takes only half of the free memory, so that the other half
+    /// stays for rows.
     pub(super) fn capacity(&self, owner: MemoryOwner) -> usize {
-        // Caches evict for each key that is added. They are too slow for the other owners, which allocate in
-        // bursts.
+        // Maps that are caches evict rows to free memory. That keeps pace with idempotency keys, which are
+        // added one by one, so for them those rows count as free. It is too slow for the other owners, which
+        // allocate in bursts.
         self.capacity_without(owner, if owner == MemoryOwner::IdempotencyKeys { self.evictable } else { 0 })
     }
 
@@ -94,8 +95,9 @@ impl Ledger {
         self.capacity_without(owner, freed).min(self.share(owner).per_tenant).saturating_sub(kept)
     }
 
-    /// Decides which new idempotency keys the partitions accept. The fuller the account, the stricter the
-    /// rule.
+    /// Decides which new idempotency keys the partitions accept. The answer to a write with such a key is
+    /// kept for retries, and cannot be refused afterwards. So the fuller the account, the fewer such writes
+    /// are admitted.
     pub(super) fn key_limit(&self) -> KeyLimit {
         let Account { share, held, tenants, .. } = &self.accounts[MemoryOwner::IdempotencyKeys as usize];
         let admission = match self.capacity(MemoryOwner::IdempotencyKeys) {

@@ -33,8 +33,8 @@ use parking_lot::Mutex;
 pub use self::{holds::Disconnect, reservation::Reservation};
 use self::{holds::Holds, ledger::Ledger};
 
-/// The bytes of each request and answer that do not count. Rows of the usual size always pass, and take no
-/// lock.
+/// The first bytes of each request and answer, which are not charged to the budget. So rows of the usual size
+/// are never refused, and do not take the budget's lock.
 pub const FREE_BYTES: usize = 16 << 10;
 
 /// The unit of fairness within an owner's share: a user, or a pool of instances.
@@ -115,7 +115,7 @@ impl Budget {
     }
 
     /// Counts an encoded answer until it is sent. If it does not fit, clients are disconnected to free
-    /// memory, maybe its own.
+    /// memory, possibly including the one that this answer is for.
     pub fn hold_answer(&self, tenant: Tenant, bytes: usize, disconnect: Disconnect) -> Reservation {
         let mut reservation = self.reservation(MemoryOwner::Answers, tenant);
         reservation.set(bytes);
@@ -151,7 +151,7 @@ impl Budget {
         self.0.state.lock().ledger.share(owner).floor
     }
 
-    /// The idempotency keys that there is memory for.
+    /// The rule by which partitions admit writes with new idempotency keys, whose answers they must keep.
     pub(crate) fn key_limit(&self) -> KeyLimit {
         self.0.state.lock().ledger.key_limit()
     }
@@ -166,8 +166,8 @@ impl Budget {
         self.0.state.lock().ledger.evictable = bytes;
     }
 
-    /// Takes the measured memory of the process, of which [`MemoryOwner::Other`] gets what no owner explains.
-    /// Returns all owners.
+    /// Takes the measured memory of the process, and assigns the part that no owner accounts for to
+    /// [`MemoryOwner::Other`]. Returns the bytes of each owner.
     pub(crate) fn reconcile(&self, used: usize) -> BytesByOwner {
         let ledger = &mut self.0.state.lock().ledger;
         ledger.set(MemoryOwner::Other, used.saturating_sub(ledger.held_by_others(MemoryOwner::Other)));

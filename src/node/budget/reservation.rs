@@ -23,7 +23,7 @@ const MAX_AHEAD_BYTES: usize = 64 << 10;
 pub struct Reservation {
     budget: Budget,
     owner: MemoryOwner,
-    /// Unset while it is anonymous and empty.
+    /// Unset while the reservation is anonymous and empty, so that a user can still be assigned.
     tenant: OnceLock<Tenant>,
     /// The bytes that were asked for.
     used: AtomicUsize,
@@ -31,7 +31,8 @@ pub struct Reservation {
     charged: AtomicUsize,
     /// The first bytes, which are not charged.
     allowance: usize,
-    /// The id among the holds, if the memory waits for a client.
+    /// Set if only a client can release the memory. Such a reservation is a *hold*, which the budget may
+    /// evict by disconnecting that client.
     pub(super) hold: Option<u64>,
 }
 

@@ -26,6 +26,7 @@ impl Share {
     /// The share of `owner` on a node with a memory limit of `limit` bytes. `receive_bytes` caps the
     /// requests.
     pub(super) fn of(owner: MemoryOwner, limit: usize, receive_bytes: usize) -> Self {
+        // `part(8)` is an eighth of the limit, but at least the smallest share.
         let part = |divisor: usize| (limit / divisor).max(MIN_BYTES);
         let fixed = |bytes| Share::between(bytes, bytes);
         match owner {

@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 use super::clock::Clock;
 
 /// The longest sleep, in microseconds. tokio's timers do not count the time for which the machine is
-/// suspended.
+/// suspended, so a longer sleep could miss a deadline by far.
 const MAX_SLEEP_US: u64 = 500_000;
 
 /// Expires at the earliest of the deadlines that were set since it last expired. One task waits for it.

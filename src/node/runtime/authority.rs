@@ -29,6 +29,7 @@ impl Grid {
         self.add_authority(false).await
     }
 
+    /// Generates a CA and proposes it. `is_first` asks for the cluster's initial CA rather than a successor.
     async fn add_authority(&self, is_first: bool) -> Result<()> {
         let Certified { certificate, key } = generate_authority()?;
         self.change_access(Command::AddAuthority { authority: Authority { certificate, key }, is_first })

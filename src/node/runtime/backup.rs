@@ -28,8 +28,9 @@ const IDLE_US: u64 = 30_000_000;
 /// The maximum number of open snapshots. Each keeps overwritten rows in memory.
 const MAX_OPEN: usize = 8;
 
-/// Records of one table. The table holds a map's rows or their source tags, the window states of a map or a
-/// section, or the watermarks of sources.
+/// Records of one table of a partition. Besides the table of a map's rows, there are hidden ones: for the
+/// *window states* (the summaries of past events behind rolling features), and for the *watermarks* that
+/// record which events and which records of source connectors have been applied.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Block {
     /// The map, or the hidden table.
@@ -53,8 +54,8 @@ pub struct BackupPage {
     pub is_first: bool,
     /// The last entry in the snapshot.
     pub seq: Seq,
-    /// For each map with rolling features, the number of series that await no backfill. Only the first page
-    /// has them.
+    /// For each map with rolling features, the number of *series* (aggregated values in a window state) that
+    /// are complete, and await no backfill. Only the first page has them.
     pub ready_series: BTreeMap<MapId, usize>,
     /// The rows and the cursor of the next page; `None` at the end.
     pub next: Option<(Block, BackupCursor)>,
@@ -95,7 +96,8 @@ impl OpenSnapshots {
             }
         }
 
-        // A latest map has a higher id than its parent, and the restore of one map needs its rows first.
+        // Sort by descending id. A *latest map*, which holds the newest event of each entity of a parent map,
+        // has a higher id than that parent, and the restore of one map needs its rows first.
         cold_sort_by_key(&mut open.blocks, |block| u32::MAX - block.table.0);
 
         let cursor = BackupCursor { snapshot: fastrand::u64(..), page: 0 };
@@ -145,6 +147,7 @@ impl Grid {
         shared.post(partition, Message::Snapshot(partition, sender));
         let gone = || Error::unavailable(format!("partition {partition} has left this node"));
         let snapshot = snapshot.await.ok().flatten().ok_or_else(gone)?;
+        // The node must still hold the primary's lease, or the snapshot might be outdated.
         reader.check(self.mono_us())?;
 
         backups.read(backups.open(snapshot, self.mono_us()), self.mono_us()).ok_or_else(gone)
@@ -195,6 +198,7 @@ impl Grid {
         };
         let map = Arc::clone(view.maps.get(&owner).ok_or_else(undefined)?);
 
+        // Rows and watermarks are restored as they are. Any other table must hold window states.
         let work = if table == MapId::WATERMARKS {
             JobWork::RestoreRows(table, rows)
         } else if table == owner || table == owner.delivery_watermarks() {

@@ -1,8 +1,9 @@
 //! Distributes and deletes small blobs: the reference data of drift reports, and the modules of entry
 //! processors.
 //!
-//! The catalog names a blob only by its digest and size. The node that receives the content stores it, and
-//! asks every other live node to fetch a copy before the catalog is changed.
+//! The catalog, the cluster's replicated metadata, names a blob only by its digest and size. The node that
+//! receives the content stores it, and asks every other live node to fetch a copy before the catalog is
+//! changed.
 
 use std::time::Duration;
 

@@ -32,8 +32,10 @@ impl Grid {
 
     /// Calls another node. The call fails as soon as the cluster marks the node as down, because the
     /// connection to a paused or partitioned node times out much later. It is then unknown whether the node
-    /// has executed the call. The same holds if the node is drained meanwhile because of its bad link to this
-    /// one. Later calls are relayed.
+    /// has executed the call.
+    ///
+    /// The call also fails if the cluster finds meanwhile that the network between the two nodes is broken.
+    /// Later calls are then relayed by a third node.
     pub async fn call_node<C: Call>(&self, node: NodeId, call: &C, within: Duration) -> Result<C::Answer> {
         let net = self.net().ok_or_else(|| Error::unavailable("this node has no network"))?;
         tokio::select! {

@@ -35,8 +35,8 @@ impl Clock {
         tokio::time::sleep(Duration::from_micros(due_us.saturating_sub(self.mono_us()))).await;
     }
 
-    /// Reads the monotonic clock and the wall clock. Rows use cluster time instead of the latter (protocol
-    /// rule 55).
+    /// Reads the monotonic clock and the wall clock. Instead of the latter, rows use *cluster time*, on which
+    /// most nodes' clocks agree (protocol rule 55).
     pub fn now(&self) -> Now {
         let wall = clock_gettime(ClockId::Realtime);
         let mono_us = self.mono_us();

@@ -1,7 +1,8 @@
 //! PURE: derives the cluster events that a node logs from changes of the catalog.
 //!
-//! The supervision task compares each catalog with the previous one, and logs what an operator should know:
-//! nodes that join, fail or return, and partitions that fail over or may have lost writes.
+//! The catalog is the cluster's replicated metadata. The supervision task compares each version with the
+//! previous one, and logs what an operator should know: nodes that join, fail or return, and partitions that
+//! fail over or may have lost writes.
 
 use std::fmt;
 
@@ -15,7 +16,7 @@ pub(super) enum ClusterEvent<'a> {
     Joined(&'a Node),
     /// A member has exceeded the failure timeout.
     Down(&'a Node),
-    /// A member has shut down after a drain.
+    /// A member has shut down after a drain, which has moved its replicas to other nodes.
     Left(&'a Node),
     /// A member has shut down for a planned restart.
     Restarts(&'a Node),

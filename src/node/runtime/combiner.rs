@@ -24,9 +24,9 @@ pub(super) trait Owner {
     fn handle(&mut self, messages: &mut Vec<Self::Message>);
 }
 
-/// The approximate time for which one sender handles messages before it defers the rest. Other work on its
-/// thread, including the node's beacons, waits meanwhile. A limit in messages allowed stalls of 100 ms on
-/// slow CPUs.
+/// The approximate time for which one sender handles messages before it defers the rest, in microseconds.
+/// Other work on its thread, including the node's heartbeats, waits meanwhile. A limit on the number of
+/// messages would not do: it allowed stalls of 100 ms on slow CPUs.
 const SLICE_US: u64 = 1_000;
 
 /// A mailbox and its owner.

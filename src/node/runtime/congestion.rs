@@ -35,7 +35,7 @@ pub enum Queue {
 pub(super) struct Congestion {
     last_session: AtomicU64,
     shared_until_us: AtomicU64,
-    /// By [`Queue`].
+    /// Wakes the task that waits for a [`Queue`] to shrink, indexed by that queue.
     progress: [Notify; 2],
 }
 

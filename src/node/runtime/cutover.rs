@@ -25,6 +25,7 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) async fn follow(grid: Grid, view: watch::Sender<Arc<View>>) {
     let mut catalog = grid.inner.catalog.clone();
     let mut backoff = RETRY;
+    // The models of the last catalog to which this node has cut over.
     let mut served = BTreeSet::new();
     let mut freeing = JoinSet::new();
     loop {
@@ -67,6 +68,7 @@ async fn cut_over(grid: &Grid, catalog: &Catalog, view: &watch::Sender<Arc<View>
     processors::follow(grid, catalog).await;
     models::load_missing(&shared.models, &grid.inner.control, engine, catalog).await;
 
+    // The parts of the node that workers call must know the new definitions before the workers use them.
     shared.reasons.follow(catalog);
     let compiled = Arc::new(grid.newest_view().recompile(catalog)?);
     shared.shadows.follow(&compiled, shared.clock.mono_us());

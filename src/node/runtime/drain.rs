@@ -28,8 +28,9 @@ const RETRY_US: u64 = 10_000_000;
 const RESIGN_TIMEOUT: Duration = Duration::from_secs(3);
 /// The timeout for announcing the shutdown to the control group.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(1);
-/// A control leader stays for this long after announcing its shutdown. The replicas that it leaves as sole
-/// holders need a lease that outlasts the election.
+/// The leader of the control group stays for this long after announcing its shutdown. A replica that is left
+/// as the only holder of a partition gets its lease from that leader, and needs one that outlasts the
+/// election.
 const LAST_LEASES: Duration = Duration::from_millis(150);
 
 /// The numbers of replicas on a node, by role.
@@ -218,7 +219,7 @@ impl Grid {
         }
     }
 
-    /// A node's current incarnation in the catalog.
+    /// A node's current incarnation in the catalog, which identifies its latest start.
     fn incarnation(&self, node: NodeId) -> Result<Incarnation> {
         self.catalog()
             .member(node)

@@ -1,8 +1,9 @@
 //! Explains scores on request, by the contribution of each feature.
 //!
-//! The rows are either given by the caller, or stored. A stored score is computed again with the revision of
-//! the binding that the row's lineage names, and is explained only if the result matches. Requests wait in
-//! the [inference queue](super::inference), so they delay no write.
+//! The rows are either given by the caller, or stored. A stored row has a *lineage*, which names the revision
+//! of the *binding* (the tie between a model and a map) that scored it. The score is computed again with that
+//! revision, and is explained only if the result matches. Requests wait in the
+//! [inference queue](super::inference), so they delay no write.
 
 use std::{cell::LazyCell, sync::Arc};
 
@@ -104,6 +105,7 @@ fn explain_record(
         .ok_or_else(|| Error::invalid(format!("the map `{}` is plain: it has no scores", map.map.name)))?;
     let row = RowRef::trusted(schema, record.value())?;
 
+    // A decision or a score is *stale* if the row has kept it although its inputs have changed.
     let inputs_changed = map.deciders.iter().any(|decider| row.is_stale(decider.column));
     let mut outputs = map.bindings.iter().flat_map(|binding| &binding.outputs);
     if inputs_changed && !outputs.any(|output| matches!(output.kind, Kind::F32 | Kind::F64)) {

@@ -4,9 +4,9 @@
 //! A primary that hands its partition to another node queues new requests meanwhile. Forwarding them turns
 //! the handover into a short pause for clients, instead of errors.
 //!
-//! The receiver may not know its new role yet. So the call names the placement version, and the receiver
-//! waits until its workers have that version. If the response is lost, the outcome of the requests is
-//! unknown; sessions retry them under the same ids.
+//! The receiver may not know its new role yet. So the call names the version of the *placement*, the
+//! assignment of partitions to nodes, and the receiver waits until its workers have that version. If the
+//! response is lost, the outcome of the requests is unknown; sessions retry them under the same ids.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

@@ -1,8 +1,9 @@
 //! [`Grid`], the handle through which servers use a node.
 //!
 //! This file has the type, and its methods for the state of the node and the cluster: the catalog (the
-//! replicated metadata), the view (its compiled form), health, and the locations of primaries. The other
-//! modules of the runtime add their own methods, such as reads, writes and deploys.
+//! replicated metadata), the view (its compiled form), health, and the locations of primaries. Partitions
+//! *cut over* to each new view, and the *control group* is the Raft group that orders changes of the catalog.
+//! The other modules of the runtime add their own methods, such as reads, writes and deploys.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -83,8 +84,9 @@ impl Grid {
         self.inner.view.borrow().clone()
     }
 
-    /// The newest view that a partition of this node may have; during a cut-over it is ahead of
-    /// [`view`](Self::view). It reads all of their rows, but must not validate requests.
+    /// The newest view that a partition of this node may have; during a cutover it is ahead of
+    /// [`view`](Self::view). It can decode the rows of every partition, but must not be used to validate
+    /// requests.
     pub fn newest_view(&self) -> impl std::ops::Deref<Target = Arc<View>> + use<> {
         self.inner.shared.newest_view.load()
     }

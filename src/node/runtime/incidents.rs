@@ -1,7 +1,8 @@
-//! The metrics of enrichment, which adds context and computed columns to a written row.
+//! The metrics of *enrichment*, which adds computed columns and *context* (values from other partitions) to a
+//! written row. Each read of the context is a *section*.
 //!
-//! An *incident* is something that went wrong there, such as a read of another partition that was missed. The
-//! *backlog* consists of the events for other partitions that still wait in outboxes.
+//! An *incident* is something that went wrong there, such as a section that could not be read. The *backlog*
+//! consists of the events for other partitions that still wait in outboxes.
 
 use embergrid_core::partition::{Backlog, MapView};
 use embergrid_definitions::{enrich::Incident, expr::mask_literals};
@@ -43,7 +44,8 @@ fn label_values(view: &MapView) -> Option<EnrichedMap<'_>> {
     let conditional = view.plans().flat_map(|(_, plan)| plan.conditional_columns());
     map.conditional_features = conditional.map(|at| columns[at].name.as_str()).collect();
     if let Some(enricher) = &view.enricher {
-        // A section of windows is named by its entity, which may be an expression.
+        // A section of windows is named by its entity, which may be an expression. Its literals are masked,
+        // as in `count`.
         map.sections = enricher.active().map(|section| mask_literals(&section.name)).collect();
         map.has_deliveries = enricher.windows().next().is_some();
         map.has_labels = enricher.labels.iter().next().is_some();

@@ -119,6 +119,7 @@ impl Grid {
             .hint(format!("send at most {max} at a time")));
         }
 
+        // The parts are copies of the inputs, so a split request holds twice the memory.
         let bytes: usize = inputs.iter().map(tensor_bytes).sum();
         if let Some(parts) = loaded.model.split(&inputs, TENSOR_PART.rows(version, &loaded))
             && let Some(outputs) = self.infer_parts(version, &loaded, parts, 2 * bytes).await?
@@ -231,7 +232,7 @@ impl Grid {
         self.run_measured(&predictor.version, count, bytes, run).await
     }
 
-    /// Computes the score that a processor has asked for.
+    /// Computes the score that an entry processor, a WebAssembly module that changes a row, has asked for.
     pub(super) async fn predict_one(
         &self,
         version: &Arc<ModelVersion>,

@@ -1,4 +1,4 @@
-//! Threads that serve client connections.
+//! *Lanes*: the threads that serve client connections.
 //!
 //! All tasks of a connection (socket, protocol, sessions) stay on one thread. They pass small messages to
 //! each other, and gain nothing from parallelism. Migrating them between threads would cost cache misses and

@@ -1,4 +1,5 @@
-//! Records the metrics of scores and decisions, by binding and model.
+//! Records the metrics of scores and decisions, by model and by binding. A binding scores a map's rows with a
+//! model, and its rules then decide on each write.
 //!
 //! The metrics registry finds a counter by the strings of its labels. Workers record on the path of every
 //! write, so this module caches the counters under ids.

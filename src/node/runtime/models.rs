@@ -1,4 +1,5 @@
-//! Loads the models that the catalog names, before this node switches to that catalog.
+//! Loads the models that the catalog (the cluster's replicated metadata) names, before this node switches to
+//! that catalog.
 //!
 //! A model whose file is missing or does not load must not stop the node. It is recorded as unavailable, and
 //! a background task retries it with backoff.
@@ -105,8 +106,9 @@ impl Grid {
         Ok(())
     }
 
-    /// The most writes to a map that can begin together, and still be scored in half the deadline of each
-    /// binding. At least one.
+    /// The most writes to a map that can begin together, and still be scored in half the deadline of each of
+    /// its synchronous bindings, whose scores a write waits for. The bindings share that time evenly. At
+    /// least one.
     pub fn writes_within_deadline(&self, map: &MapView) -> usize {
         let awaited = || map.bindings.iter().filter(|binding| binding.mode == Mode::Sync);
         let rows = awaited().filter_map(|binding| {

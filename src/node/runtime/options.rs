@@ -163,8 +163,10 @@ impl Options {
         Timing { failure_us: self.failure_timeout_us(), survey_us, ..Timing::default() }
     }
 
-    /// The supervisor's timeouts. A long lease for a sole holder costs nothing while its node is alive, and
-    /// outlasts a brief CPU stall of that node or of the control leader.
+    /// The timeouts of the supervisor, which detects failed nodes and grants a lease to a partition's only
+    /// replica. A long lease costs nothing while that replica's node is alive, and outlasts a brief CPU stall
+    /// of the node or of the control leader. `grant_us` is the same lease as the leader counts it, with a
+    /// margin for clock drift.
     pub(super) fn supervision(&self) -> Settings {
         Settings {
             failure_timeout_us: self.failure_timeout_us(),

@@ -9,7 +9,7 @@ use embergrid_types::NodeId;
 
 use super::shared::Shared;
 
-/// Registers the handlers for replication and fills.
+/// Registers the handlers for replication, and for *fills*, which copy a partition to a new replica.
 pub(super) fn listen(shared: &Arc<Shared>, net: &Net) {
     for lane in [Lane::Data, Lane::Bulk] {
         let shared = Arc::downgrade(shared);
@@ -21,8 +21,8 @@ pub(super) fn listen(shared: &Arc<Shared>, net: &Net) {
     }
 }
 
-/// Routes a message to its workers. The partitions check the sending replica themselves, by its unique join
-/// id.
+/// Routes a message to its workers. The sender is not checked here: each partition does that itself, by the
+/// unique id that a replica gets when it joins.
 pub(super) fn deliver(shared: &Shared, from: NodeId, message: PeerMessage) {
     message
         .route(shared.status.len(), |worker, part| shared.defer_to(worker, Input::Peer(from, part).into()));

@@ -1,7 +1,7 @@
 //! A thread pool for CPU-bound work, with two priorities.
 //!
 //! A node has two such pools. The score pool runs jobs, and the batches of scores that are too expensive for
-//! a worker's own thread. The other runs long calls of entry processors.
+//! a worker's own thread. The other runs long calls of entry processors, which are WebAssembly modules.
 
 use std::{
     collections::VecDeque,

@@ -62,7 +62,7 @@ async fn propose(
             tracing::debug!(%error, "configuration changes were rejected");
             Outcome::NotTaken
         }
-        // The primaries learn the outcome from the epoch, or ask again.
+        // The primaries learn the outcome from their partition's next configuration, or ask again.
         Err(CallError::Unknown(error)) => {
             tracing::debug!(%error, "the outcome of configuration changes is unknown");
             Outcome::Unknown

@@ -2,7 +2,7 @@
 //!
 //! A purge begins with a grace period, in which subscribers, sinks and retries can still read what they need.
 //! This module runs the timers that end that period (they *enforce* the purge), and asks all nodes whether
-//! they have finished deleting.
+//! they have finished deleting. A purge is identified by a version of the catalog, the cluster's metadata.
 
 use std::{fmt, time::Duration};
 
@@ -18,7 +18,7 @@ use tokio::{
 
 use super::{Grid, driver::Message};
 
-/// Rate limit: so many purges are enforced in one grace period, each with new snapshots.
+/// Rate limit: at most so many purges are enforced in one grace period, because each needs new snapshots.
 const PURGES_PER_GRACE: u32 = 3;
 /// The pause after a proposal that has failed.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -84,8 +84,8 @@ pub(super) fn answer(grid: &Grid, net: &Net) {
     });
 }
 
-/// Starts the grace period of each purge. The periods overlap, and purges in quick succession share one, and
-/// so their snapshots.
+/// Starts the grace period of each purge. The periods may overlap. Purges in quick succession share one
+/// period, and therefore one set of new snapshots.
 ///
 /// Every node runs these timers, so a failover does not restart them. The first proposal takes effect.
 pub(super) async fn enforce(grid: Grid) {

@@ -53,7 +53,7 @@ impl Grid {
     }
 
     /// Like [`read_table`](Self::read_table), for rows that a client will see: it fails while the map has
-    /// overdue rows there.
+    /// *overdue* rows there, which expired before this primary got its lease and are not removed yet.
     pub fn query_table<T>(
         &self,
         map: MapId,
@@ -92,6 +92,8 @@ impl Grid {
 
     /// The memory usage of a map in the partitions that this node leads.
     pub fn usage(&self, map: MapId) -> Result<MapUsage> {
+        // Window states summarise each entity's past events for rolling features, and are kept in hidden
+        // tables.
         let view = self.view();
         let plans = view.maps.get(&map).into_iter().flat_map(|map| map.plans());
         let window_states: Vec<MapId> = plans.map(|(id, _)| id.window_states()).collect();

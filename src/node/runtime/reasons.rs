@@ -2,8 +2,8 @@
 //! end (protocol rule 79).
 //!
 //! Reasons are stored after the write. A partition requests them here, and one thread with a limited share of
-//! a core explains the row with the revision of the binding that scored it. The result goes back to the
-//! partition as a message.
+//! a core explains the row with the revision of the binding (the tie between a model and a map) that scored
+//! it. The result goes back to the partition as a message.
 
 use std::{
     collections::HashMap,
@@ -54,7 +54,8 @@ impl Reasons {
 }
 
 impl Grid {
-    /// Updates the gauge of the reasons that are still owed; call it before rendering the metrics.
+    /// Updates the gauge of the rows whose reasons have yet to be computed; call it before rendering the
+    /// metrics.
     pub async fn observe_reasons(&self) {
         let has_reasons = self.catalog().bindings().any(|binding| binding.spec.reasons.is_some());
         let accounts = if has_reasons { self.accounts().await } else { Vec::new() };
@@ -103,15 +104,15 @@ fn reasons_json(shared: &Shared, task: &ReasonsTask) -> Result<String> {
     serde_json::to_string(&stored).map_err(|error| Error::internal(error.to_string()))
 }
 
-/// The revisions of one catalog, compiled on first use: a binding may have hundreds, and few of them owe
-/// reasons.
+/// The revisions of one catalog, compiled on first use: a binding may have hundreds, and few of them have
+/// rows that still wait for reasons.
 #[derive(Default)]
 struct Revisions {
     catalog: Catalog,
     compiled: Mutex<HashMap<RevisionKey, Arc<Revision>>>,
 }
 
-/// The map, the binding's name and the number.
+/// The map, the binding's name and the number of the revision.
 type RevisionKey = (MapId, Arc<str>, u32);
 
 impl Revisions {

@@ -3,7 +3,8 @@
 //! A *worker* is the state machine that owns some of the partitions, and is reached only through its mailbox.
 //! *Posting* a message runs the worker on the calling thread if it is idle. *Deferring* leaves that to a
 //! task, so that more messages can join the batch. Reads bypass the workers, through the [`Reader`] that each
-//! primary publishes here.
+//! primary publishes here. Workers *cut over* to each new version of the catalog (the cluster's metadata),
+//! which they get in its compiled form, the *view*.
 
 use std::{
     collections::BTreeMap,
@@ -95,19 +96,27 @@ pub(super) struct Shared {
     pub(super) budget: Budget,
     pub(super) connections: Connections,
     pub(super) congestion: Congestion,
+    /// Tries new revisions of models on live writes, without serving their scores.
     pub(super) shadows: Shadows,
     pub(super) subscribers: Subscribers,
     pub(super) models: Models,
+    /// Samples features and scores for drift reports.
     pub(super) drift: Monitors,
+    /// Counts decisions and labels for drift reports.
     pub(super) shares: ShareMonitors,
     pub(super) metrics: Arc<Metrics>,
+    /// Caches the counters of `metrics` that are used on every write.
     pub(super) meters: Meters,
+    /// The score pool: the threads for expensive batches of scores, and for jobs.
     pub(super) pool: Pool,
     pub(super) processors: Processors,
     /// None if rows are in memory only.
     pub(super) storage: Option<StorageHandle>,
+    /// Computes the explanations that are stored with scores.
     pub(super) reasons: Reasons,
+    /// A batch of scores that is expected to take longer than this goes to `pool`.
     pub(super) inline_us: u64,
+    /// Signs the tokens from which subscriptions resume.
     pub(super) token_key: TokenKey,
     /// By worker.
     pub(super) status: Vec<WorkerStatus>,

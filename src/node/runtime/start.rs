@@ -190,7 +190,7 @@ async fn disk_failed(grid: &Grid) -> Error {
     }
 }
 
-/// Whether this node is the sole holder of some partition.
+/// Whether this node has the only up-to-date replica of some partition.
 fn holds_alone(grid: &Grid) -> bool {
     grid.catalog().configurations().iter().any(|held| held.sole_node() == Some(grid.me()))
 }

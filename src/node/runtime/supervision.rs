@@ -1,8 +1,9 @@
 //! Runs a node's supervision state machine: exchanges heartbeats, performs its effects, and posts each
 //! placement to the workers.
 //!
-//! The state machine detects failed nodes, and on the control leader it decides the *placement*, the
-//! assignment of partitions to nodes. It performs no I/O itself.
+//! The state machine detects failed nodes. On the *control leader*, the leader of the Raft group that orders
+//! the cluster's metadata, it also decides the *placement*, the assignment of partitions to nodes. It
+//! performs no I/O itself.
 //!
 //! One task posts both placements and leases, because a lease from the control leader may be used only after
 //! the placement under which it was granted (protocol rule 14). A worker sees this task's messages in the
@@ -231,7 +232,9 @@ impl Supervision {
         }
     }
 
-    /// Sends a heartbeat to all nodes, including this one, and reports the partitions that it does not serve.
+    /// Sends a heartbeat (a *beacon*) to all nodes, including this one, and reports the partitions that this
+    /// node leads but cannot serve. It also publishes cluster time, memory use and observations to the rest
+    /// of the node.
     fn beacon(&mut self) {
         let now = self.shared.clock.now();
         self.warn_if_stalled(now.mono_us);

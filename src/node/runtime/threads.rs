@@ -12,8 +12,8 @@ use tokio::{
 
 use super::start::cores;
 
-/// Creates a runtime for one node, with one thread per two cores. A single thread is the one that calls
-/// `block_on`.
+/// Creates a runtime for one node, with one thread per two cores. If that is a single thread, the runtime
+/// starts none, and runs on the thread that calls `block_on`.
 ///
 /// Peer, consensus and maintenance tasks exchange small messages, so each extra thread mainly adds wake-ups.
 /// On two cores, scored writes with two copies are about an eighth faster with one thread than with two

@@ -14,8 +14,9 @@ use embergrid_types::{Error, Result};
 
 use super::clock::thread_cpu_time;
 
-/// The thread wakes about once in this period at most, so that a steady stream of tasks costs its senders no
-/// system calls. It is short because a worker that wakes on the same core may wait for the whole quota.
+/// The thread wakes at most about once in this period, so that a steady stream of tasks costs its senders no
+/// system calls. The period is short, because a worker that wakes on the same core may have to wait until
+/// this thread has used up its quota.
 const PERIOD: Duration = Duration::from_millis(2);
 
 type Task = Box<dyn FnOnce() + Send>;

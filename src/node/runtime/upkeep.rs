@@ -71,7 +71,8 @@ pub(super) async fn every_second(grid: Grid) {
     }
 }
 
-/// Proposes a command that the previous release cannot decode, until it is accepted.
+/// Proposes a command that the previous release cannot decode, until it is accepted. This stands in for a new
+/// feature in tests of rolling upgrades.
 #[cfg(feature = "next-release")]
 pub(super) async fn propose_canary(grid: Grid) {
     while let Err(error) = grid.inner.control.propose(embergrid_catalog::Command::Canary).await {

@@ -59,8 +59,9 @@ impl Grid {
         }
     }
 
-    /// Proposes a change of users or CAs. It does not wait for this node's cutover, which can be slow:
-    /// servers read these from the catalog directly.
+    /// Proposes a change of users or certificate authorities. It does not wait for this node's partitions to
+    /// switch to the new catalog (the *cutover*), which can be slow: servers read these from the catalog
+    /// directly.
     pub(super) async fn change_access(&self, command: Command) -> Result<Response> {
         let response = self.inner.control.propose(command).await?;
         cutover::others_reached(self, self.catalog().version).await;

@@ -39,6 +39,7 @@ pub enum Step {
     Score(ScoreRequest, Box<AwaitingScore>),
 }
 
+/// The instance of a call, and the work that the call may still do.
 struct Execution {
     instance: Box<Instance>,
     fuel_left: u64,
@@ -77,7 +78,7 @@ impl Call {
     }
 
     /// Runs for `slice` units of fuel. After [`Step::Yielded`], the instruction or import that did not fit
-    /// runs in addition.
+    /// gets its fuel on top of that, so the call always makes progress.
     pub fn run(self, slice: u64) -> Step {
         let Call { mut execution, next } = self;
         if next.fuel() > execution.fuel_left {
@@ -121,6 +122,7 @@ impl AwaitingScore {
 }
 
 impl Execution {
+    /// Continues the module at `next`, with `fuel` units, until it ends or is suspended again.
     fn resume(
         &mut self,
         next: Continuation,

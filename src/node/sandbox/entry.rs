@@ -134,7 +134,8 @@ impl Entry {
         Ok(())
     }
 
-    /// The packed row with these columns set. A new row takes its affinity from the key.
+    /// The packed row with these columns set. A new row takes its affinity, the value that decides its
+    /// partition, from the key.
     fn with_columns(&self, schema: &Schema, columns: &ValueRef<'_>) -> Result<Vec<u8>> {
         let before = read(schema, self.row())?;
         let mut builder = Builder::new(schema);
@@ -164,7 +165,8 @@ impl Entry {
 
         let after = builder.finish_partial()?;
         match before {
-            // A processor reads a missing value as null, and may write that back.
+            // A *missing* value is one that should be there but could not be had. A processor reads it as
+            // null, and writing that null back must leave it missing.
             Some(before) => row::keep_missing(before, after, |at| before.lacks(at)),
             None => Ok(after),
         }
@@ -229,7 +231,8 @@ fn read<'a>(schema: &'a Schema, row: Option<&'a [u8]>) -> Result<Option<RowRef<'
     row.map(|row| RowRef::trusted(schema, row)).transpose()
 }
 
-/// The indices of the named columns, each once; or of all but the internal ones.
+/// The indices of the columns in the MessagePack array `names`, without duplicates. If `names` is empty,
+/// these are all columns but the internal ones.
 fn columns(schema: &Schema, names: &[u8]) -> Result<Vec<usize>> {
     if names.is_empty() {
         return Ok((0..schema.columns().len()).filter(|at| !schema.columns()[*at].is_internal()).collect());
@@ -245,6 +248,7 @@ fn columns(schema: &Schema, names: &[u8]) -> Result<Vec<usize>> {
     Ok(columns)
 }
 
+/// The value to store in a plain map, which has no schema and holds bytes.
 fn plain_value(value: &ValueRef<'_>) -> Result<Vec<u8>> {
     let bytes = msgpack::bytes(value).ok_or_else(|| {
         Error::invalid("the map is plain: its values are bytes, and have no columns")

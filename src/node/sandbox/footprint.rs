@@ -40,8 +40,8 @@ pub(super) fn of_module(module: &[u8]) -> wasmparser::Result<usize> {
     Ok(bytes)
 }
 
-/// The memory of MessagePack when it is decoded into a tree, and packed into a row. It stops where the
-/// decoder would fail.
+/// The memory that a MessagePack value takes when it is decoded into a tree, and packed into a row. For
+/// malformed input, the estimate stops where the decoder would fail.
 pub(super) fn of_value(mut encoded: &[u8]) -> usize {
     let mut bytes = 2 * encoded.len();
     while let [marker, rest @ ..] = encoded {

@@ -11,7 +11,8 @@ use wasmi::{AsContextMut, Caller, Engine, Linker, Memory};
 
 use super::{entry::Entry, footprint, memory::Limiter, score::ScoreRequest};
 
-/// The name of the import module. An incompatible interface would get another.
+/// The module name under which a processor imports these functions. An incompatible interface would get a new
+/// name.
 pub(super) const IMPORT_MODULE: &str = "embergrid_v1";
 
 /// The most bytes that a module may pass at once: a row of the largest size, with the names of its columns.
@@ -169,6 +170,7 @@ impl ImportCall {
         self.import.run(host.entry.as_mut().ok_or_else(too_early)?, bytes)
     }
 
+    /// The fuel that this call costs. Fails if it passes more bytes than the import accepts.
     fn fuel(self, entry: &Entry) -> Result<u64> {
         let len = self.len as usize;
         let bytes = match self.import {

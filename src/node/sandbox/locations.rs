@@ -46,7 +46,8 @@ impl FunctionNames {
         }
     }
 
-    /// A malformed name section does not make a module invalid.
+    /// Reads the names from a custom section. Errors are ignored, because a malformed name section does not
+    /// make a module invalid.
     fn read(&mut self, section: &CustomSectionReader<'_>) {
         let KnownCustom::Name(subsections) = section.as_known() else { return };
         for subsection in subsections.map_while(Result::ok) {
@@ -106,6 +107,8 @@ impl Instrumented {
         Ok(count)
     }
 
+    /// Writes the code section, with instructions that store each function's index in `global`. The indices
+    /// start at `first_function`, because the imported functions come first.
     fn push_code(&mut self, code: &[u8], first_function: u32, global: u32) -> wasmparser::Result<()> {
         let bodies = wasmparser::CodeSectionReader::new(BinaryReader::new(code, 0))?;
         let mut content = leb128(bodies.count()).to_vec();

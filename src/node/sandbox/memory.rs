@@ -1,6 +1,7 @@
 //! Limits on the memory of a WebAssembly instance, and its reservation in the node's budget.
 //!
-//! wasmi asks the [`Limiter`] before it grows the instance's linear memory or its table.
+//! The instance runs a user's code, which is not trusted. The interpreter, wasmi, asks the [`Limiter`] before
+//! it grows the instance's linear memory or its table.
 
 use embergrid_types::{Error, Result};
 use wasmi::{ResourceLimiter, errors::LimiterError};
@@ -14,8 +15,8 @@ const MAX_TABLE_ELEMENTS: usize = 16_384;
 /// their limits.
 const OVERHEAD_BYTES: usize = 1 << 20;
 
-/// The memory of one instance. Growth beyond a limit is a trap, because most allocators would only abort
-/// without a reason.
+/// Limits the memory of one instance. Growth beyond a limit traps instead of failing, because after a failure
+/// most allocators would abort without giving a reason.
 #[derive(Debug)]
 pub(super) struct Limiter {
     pub(super) held: Reservation,

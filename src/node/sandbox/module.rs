@@ -31,7 +31,8 @@ const INITIALIZE_FUEL: u64 = MAX_FUEL / 10;
 const MAX_ELEMENT_BYTES: usize = 32 << 10;
 /// The interpreter's stack of one call.
 const MAX_STACK_BYTES: usize = 256 << 10;
-/// An instance whose memory has grown by more is not reused. So a module need not free what it allocates.
+/// An instance whose memory has grown by more than this is not reused, so a module need not free what it
+/// allocates.
 const MAX_REUSED_GROWTH_BYTES: usize = 2 << 20;
 const BUILD: &str = "build it with `cargo build --release --target wasm32-unknown-unknown`, as a `cdylib` \
                      that uses `export!` of the crate `embergrid-guest`";
@@ -41,12 +42,13 @@ pub struct Module {
     module: wasmi::Module,
     linker: Linker<Host>,
     names: Arc<FunctionNames>,
-    /// Instances share it, because they keep the code alive.
+    /// The reservation for the compiled code. Instances share it, because they keep that code alive.
     memory: Arc<Reservation>,
 }
 
 impl Module {
-    /// Compiles all functions, so that no call pays for that. `reserve` gets the size of the result first.
+    /// Compiles all functions eagerly, so that no call pays for that. `reserve` is called first, with the
+    /// estimated size of the compiled module.
     ///
     /// # Errors
     /// `invalid` if the bytes are no valid module, or it lacks an export, or imports from elsewhere; or that

@@ -9,7 +9,8 @@ use rmpv::{ValueRef, decode::read_value_ref_with_max_depth, encode::write_value_
 use serde::{Serialize, Serializer, ser::Error as _};
 use serde_json::Value as Json;
 
-/// The decoder counts two for each level of nesting. Clients' JSON parsers stop at 128 levels.
+/// The nesting limit of the decoder, which counts two for each level. It keeps replies readable for clients,
+/// whose JSON parsers stop at 128 levels.
 const MAX_DEPTH: usize = 128;
 
 pub(super) fn encode(value: &ValueRef<'_>) -> Vec<u8> {
@@ -90,7 +91,7 @@ pub(super) fn bytes(value: &ValueRef<'_>) -> Option<Vec<u8>> {
     }
 }
 
-/// Sets a column by the rules for clients.
+/// Sets the column `at`, with the same conversions and checks as for a client's value.
 pub(super) fn set_column(builder: &mut Builder<'_>, at: usize, value: &ValueRef<'_>) -> Result<()> {
     let column = &builder.schema().columns()[at];
     if column.kind == Kind::Bytes && matches!(value, ValueRef::String(_)) {

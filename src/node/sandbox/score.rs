@@ -18,7 +18,7 @@ use super::msgpack;
 pub struct ScoreRequest {
     /// `name@alias`, `name@1`, or `name` for the highest version.
     pub model: String,
-    /// As a binding names it, such as `probabilities.fraud`.
+    /// The name of the model's output, such as `probabilities.fraud`.
     output: String,
     /// A MessagePack map from names to values.
     features: Vec<u8>,
@@ -44,12 +44,12 @@ impl ScoreRequest {
         self.features.len()
     }
 
-    /// The plan for its output, a schema for its features, and their packed row. Members that are not
-    /// features are ignored.
+    /// Returns what the scoring code needs: a plan that feeds the model and picks the requested output, a
+    /// schema for the features, and the features as a packed row. Members that are not features are ignored.
     ///
     /// # Errors
     /// `invalid` if a feature has a wrong type. `not_found` if one is missing, or the model has no such
-    /// output: that pauses a job.
+    /// output; that class of error pauses a job that runs the processor over many rows.
     pub fn prepare(&self, model: &ModelVersion) -> Result<(Compiled, Schema, Vec<u8>)> {
         let features = msgpack::decode(&self.features)?;
         let values: BTreeMap<_, _> = msgpack::members(&features)?.into_iter().collect();

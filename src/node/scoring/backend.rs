@@ -1,4 +1,5 @@
-//! Selects the backend of a model: the one that it names, then the node's, then the default of its format.
+//! Selects the backend that runs a model, such as the native CPU code or a GPU. The model's own choice comes
+//! first, then the node's setting, then the default of the model's format.
 
 use embergrid_catalog::BackendKind;
 use embergrid_engine::Options;

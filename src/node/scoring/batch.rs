@@ -199,6 +199,8 @@ fn vector(
     len: usize,
 ) -> Option<ScoreValue> {
     let value = |at| element(tensor, row, rows, at);
+    // A model with two classes may output only the second one's probability. The first one's is then
+    // computed, and comes first.
     let other_class = plan.is_complement.then(|| value(plan.element).map(complement));
     let values = other_class.into_iter().chain(plan.elements().map(value)).take(len);
     let floats: Option<Vec<f32>> = values.map(|value| value?.scalar().as_f32()).collect();

@@ -9,8 +9,8 @@ use embergrid_types::{Error, Result};
 
 use super::trial_rows;
 
-/// Returns the outputs for the model's examples. Fails unless it takes the longest text, and gives as many
-/// elements for a short one.
+/// Returns the outputs for the model's examples. A text model must accept a text of the maximum length, and
+/// its outputs must have the same width for a short text.
 pub(super) fn try_examples(model: &Model, inputs: &[InputSignature]) -> Result<Vec<Tensor>> {
     let run = |row: &[Tensor]| model.run(&Vec::from_iter(row.iter().map(Tensor::view))).map_err(Error::from);
     let mut row = trial_rows(model, inputs, 1);

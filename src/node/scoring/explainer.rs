@@ -20,8 +20,8 @@ use embergrid_types::{Error, Key, Result};
 
 use super::{Loaded, Models, batch};
 
-/// The most input bytes that an estimate builds for one row: about 1,000 numbers a row against 64 reference
-/// rows.
+/// The most input bytes that an estimate builds for one row. That allows rows of about 1,000 numbers, with 64
+/// reference rows.
 const MAX_ESTIMATE_BYTES: usize = 1 << 30;
 /// The most input bytes in one run of the model.
 const RUN_BYTES: usize = 1 << 20;
@@ -118,7 +118,8 @@ impl Explainer {
         })
     }
 
-    /// Converts the attribution of a margin to input elements into that of the score to features.
+    /// Converts the contributions of input elements to the margin into those of features to the score. A
+    /// vector feature has several elements, whose contributions are added up.
     fn by_feature(&self, by_element: &Attribution) -> Attribution {
         // Adding zero turns -0 into 0.
         let signed = |number: f64| self.sign * number + 0.0;

@@ -1,4 +1,7 @@
-//! A model file without a manifest inherits the description of the previous version.
+//! Derives the signature of a model file that is deployed without a manifest, from the previous version.
+//!
+//! A manifest is the file that names the features of a model's inputs, and the labels of its outputs. The
+//! signature is the resulting description in the catalog.
 //!
 //! Feature names in the file take precedence. Labels are inherited only by an identical file: after
 //! retraining, the same number may stand for another class.
@@ -16,8 +19,8 @@ impl Signature {
     /// The signature of `model`, with the features and null policies of `before`. `digest` is that of its
     /// file.
     ///
-    /// Fails if the width of an input has changed and the file does not name its features, or if `before` has
-    /// been rewritten.
+    /// Fails if the width of an input has changed and the file does not name its features, or if the graph of
+    /// `before` was rewritten to include pre- or postprocessing.
     pub fn inherited(model: &Model, digest: Digest, before: &ModelVersion) -> Result<Signature> {
         if before.rewrite != Rewrite::None {
             return Err(Error::invalid(format!(

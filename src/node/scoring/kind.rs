@@ -1,4 +1,5 @@
-//! Converts between the model kinds of manifests and the engine's formats.
+//! Converts between two enums for the file format of a model: the catalog's [`ModelKind`], which a model's
+//! manifest states, and the inference engine's [`Format`].
 
 use embergrid_catalog::ModelKind;
 use embergrid_engine::Format;

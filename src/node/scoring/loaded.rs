@@ -27,7 +27,7 @@ pub struct Loaded {
     pub model: Model,
     /// The moving average of the time for one row.
     row_cost_ns: AtomicU64,
-    /// `u64::MAX` until it is measured.
+    /// The lowest time per row of any run. `u64::MAX` until it is measured.
     lowest_row_cost_ns: AtomicU64,
     /// The shortest run of any size, which includes the fixed cost of a run. `u64::MAX` until it is measured.
     shortest_run_us: AtomicU64,
@@ -48,7 +48,8 @@ impl Loaded {
     /// blocks.
     ///
     /// # Errors
-    /// If the model fails, unless it may accept only the categories that it was trained with.
+    /// If the model fails. That is ignored for a model that reads categories, because it may accept only
+    /// those that it was trained with, and so reject the trial rows.
     pub fn measure(&self, inputs: &[InputSignature], now_us: impl Fn() -> u64) -> Result<()> {
         let batches: &[usize] = if self.model.runs_row_by_row() { &[1] } else { &[TRIAL_ROWS, 1] };
         for &rows in batches {
@@ -87,10 +88,12 @@ impl Loaded {
 
     /// The number of rows that take about `time_us`: at least one, and only one until the model is measured.
     ///
-    /// A batch may always take half as long again as one row, so that rows share the fixed cost of a run.
+    /// A batch may always take 1.5 times as long as one row, so that rows share the fixed cost of a run.
     pub fn rows_within(&self, time_us: u64) -> usize {
         let (time_us, row_cost_ns) = match self.latency_us() {
             None => return 1,
+            // A single row takes more than half of the time. The average of short batches is then mostly
+            // fixed cost, so the lowest cost per row is used.
             Some(latency_us) if 2 * latency_us > time_us => {
                 (time_us.max(latency_us + latency_us / 2), &self.lowest_row_cost_ns)
             }

@@ -1,8 +1,8 @@
 //! Scores batches of rows with loaded models.
 //!
-//! A *binding* says which model scores the rows of a map. Of the messages that a worker handles together, it
-//! gathers the rows that use the same binding into a [`Batch`]. It runs a cheap batch inline, and an
-//! expensive one on the score pool. Batches grow with the load, so no timer is needed.
+//! A *binding* says which model scores the rows of a map. A worker thread handles several messages together,
+//! and gathers those of their rows that use the same binding into a [`Batch`]. It runs a cheap batch itself,
+//! and an expensive one on a pool of scoring threads. Batches grow with the load, so no timer is needed.
 //!
 //! This module also derives the [`Signature`] of a model, and explains scores ([`Explainer`]).
 

@@ -21,8 +21,8 @@ fn letters(name: &str) -> impl Iterator<Item = char> {
     name.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase)
 }
 
-/// Rejects a manifest that lists a feature at another index than the model file does, as one from before a
-/// retraining may.
+/// Rejects a model's manifest if it lists a feature at another index than the model file does, which can
+/// happen after retraining. `listed` are the names in the manifest, and `trained` those in the file.
 pub fn check_order(listed: &[String], trained: &[String]) -> Result<()> {
     // A vector column fills several indices, so the lists cannot be compared.
     if listed.len() != trained.len() {

@@ -50,9 +50,9 @@ pub(super) fn describe(
     Ok(outputs)
 }
 
-/// Whether the scores of one row cannot be probabilities. Exporters give margins the same name and labels,
-/// and compute them with any operators. If the model predicts one class (`has_label`), the probabilities of
-/// all add up to one.
+/// Whether the scores of one row cannot be probabilities, and so are margins, the raw scores of a classifier.
+/// Only the values show this, because exporters give margins the same name and labels as probabilities. If
+/// the model predicts one class (`has_label`), probabilities must also add up to one.
 fn are_margins(scores: &Data, has_label: bool) -> bool {
     let scores: Vec<f64> = match scores {
         Data::F32(scores) => scores.iter().copied().map(f64::from).collect(),
@@ -90,6 +90,7 @@ fn output(port: &Port, trial: &Tensor, named: &[String], of_numbers: OutputRole)
         }
     };
 
+    // Two labels for a single element: the first names the class whose probability is not in the output.
     let negative_class = (labels.len() > width).then(|| labels.remove(0));
     let role = match is_float {
         true if has_classes || negative_class.is_some() => OutputRole::Probabilities,

@@ -1,4 +1,5 @@
-//! Applies a manifest's `[text]`, `[image]`, `pooling`, `normalize` and `activation` to its model file.
+//! Applies the settings `[text]`, `[image]`, `pooling`, `normalize` and `activation` of a manifest, the file
+//! that describes a model, to the model itself.
 //!
 //! These steps before and after the model are embedded into its ONNX graph, so that nodes load a single file
 //! that takes raw texts or images. This module translates the manifest's settings into the engine's, and

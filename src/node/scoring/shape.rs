@@ -7,8 +7,8 @@ use embergrid_engine::{Dim, Port};
 use embergrid_types::{Error, Result};
 use smallvec::{SmallVec, smallvec};
 
-/// The maximum number of elements per row: as many as the largest row could fill. A file may claim any width,
-/// and memory is allocated for it.
+/// The maximum number of elements per row: as many as the largest row could fill. The limit is needed because
+/// a model file may claim any width, and memory is allocated for that width.
 pub(super) const MAX_WIDTH: usize = 1 << 20;
 
 /// The number of elements per row of an input; `None` if the graph leaves it open.

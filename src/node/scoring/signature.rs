@@ -1,5 +1,6 @@
 //! Derives a model's signature for the catalog: its inputs with their features, and its outputs with the
-//! names of their elements. The sources are the graph's ports, the manifest and one trial run.
+//! names of their elements. It comes from the *ports* (the inputs and outputs that the model's graph
+//! declares), the *manifest* (the user's file that names features and labels), and one trial run.
 
 use std::sync::Arc;
 
@@ -118,7 +119,8 @@ fn input(port: &Port, summary: &Summary, described: &[InputFile]) -> Result<Inpu
     }
 
     let dims = row_dims(port, &named.shape, named.features.len())?;
-    // A vector column fills several elements: then the binding, which knows the columns, checks the width.
+    // There may be fewer features than elements, because a vector column fills several. The exact width is
+    // checked when the model is bound to a map, whose columns are then known.
     let width = dims.iter().product();
     if named.features.is_empty() || named.features.len() > width {
         return Err(Error::invalid(format!(

@@ -15,7 +15,7 @@ use super::corrupt;
 /// it.
 const LARGE_WINDOW: u8 = 0x11;
 
-/// A codec that is not left to the library.
+/// A codec that is decompressed here, and not by the `parquet` crate.
 #[derive(Clone, Copy)]
 pub(super) enum Codec {
     Gzip,
@@ -26,7 +26,7 @@ pub(super) enum Codec {
 }
 
 impl Codec {
-    /// The codec of a compression; none if the library handles it.
+    /// The codec of a compression; none if the `parquet` crate handles it.
     pub(super) fn of(compression: Compression) -> Result<Option<Self>> {
         Ok(Some(match compression {
             Compression::UNCOMPRESSED | Compression::SNAPPY | Compression::ZSTD(_) => return Ok(None),
@@ -81,6 +81,7 @@ impl Codec {
 }
 
 fn read_stream(stream: impl Read, limit: usize) -> Result<Vec<u8>> {
+    // One byte more than the limit is read, to tell a page that is too long from one that fits exactly.
     let mut page = Vec::with_capacity(limit + 1);
     stream.take(limit as u64 + 1).read_to_end(&mut page).map_err(corrupt)?;
     if page.len() > limit {

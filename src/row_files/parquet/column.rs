@@ -22,7 +22,7 @@ const DAY_MS: i64 = 86_400_000;
 /// The value of one column in one row.
 #[derive(Clone, Copy, Debug)]
 pub enum Value<'a> {
-    /// A value of a type that columns have, or null.
+    /// A value of a type that the columns of a map can have, or null.
     Scalar(Scalar<'a>),
     /// A decimal, a UUID, a time of day, an interval or an integer beyond `i64`, to be parsed by the type of
     /// its column.
@@ -90,7 +90,7 @@ pub(super) struct Column {
     reader: ColumnReader,
     descriptor: ColumnDescPtr,
     logical: Logical,
-    /// Whether lists keep their entries, and do not become vectors.
+    /// Whether a list becomes [`Cell::Entries`], from which single items can be picked, instead of a vector.
     keeps_entries: bool,
 }
 
@@ -177,7 +177,8 @@ impl Column {
             return rows.map(|row| Cell::Entries(row.iter().copied().zip(&mut cells).collect())).collect();
         }
 
-        // One level below that of an element is the empty list.
+        // A definition level of at least `element` stands for an element, `element - 1` for an empty list,
+        // and a lower one for a null list.
         let element = self.descriptor.repeated_ancestor_def_level();
         let mut lists = Vec::new();
         for (&level, &repetition) in levels.definition.iter().zip(&levels.repetition) {
@@ -202,7 +203,7 @@ fn timestamp(millis: i64) -> Cell {
     Cell::Fixed(Scalar::Timestamp(Timestamp(millis)))
 }
 
-/// The time for DuckDB's `infinity` or `-infinity`, as for PostgreSQL's.
+/// The latest or the earliest time, for the extreme values by which DuckDB writes `infinity` and `-infinity`.
 fn infinity(is_positive: bool) -> Cell {
     Cell::Fixed(Scalar::Timestamp(if is_positive { Timestamp::LATEST } else { Timestamp::EARLIEST }))
 }
@@ -251,6 +252,7 @@ fn big_endian(bytes: &[u8]) -> i128 {
 
 fn decimal(unscaled: i128, scale: u8) -> Cell {
     let scale = usize::from(scale);
+    // Pad with zeros to the width of the fraction, one digit before the point, and the sign.
     let mut text = format!("{:01$}", unscaled, scale + 1 + usize::from(unscaled < 0));
     if scale > 0 {
         text.insert(text.len() - scale, '.');
@@ -287,8 +289,10 @@ fn float16(bits: u16) -> f32 {
     let exponent = u32::from(bits >> 10 & 0x1f);
     let fraction = bits & 0x3ff;
     let magnitude = match exponent {
+        // A subnormal number is a multiple of 2^-24.
         0 => f32::from(fraction) / 16_777_216.0,
         0x1f => f32::from_bits(0xff << 23 | u32::from(fraction) << 13),
+        // The bias of the exponent changes from 15 to 127, and the fraction grows from 10 to 23 bits.
         _ => f32::from_bits((exponent + 127 - 15) << 23 | u32::from(fraction) << 13),
     };
     if bits >> 15 == 1 { -magnitude } else { magnitude }

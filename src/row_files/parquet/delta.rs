@@ -17,7 +17,8 @@ use super::{
     thrift::Cursor,
 };
 
-/// The memory for the lengths of one value: of its prefix, of its suffix, and in the plain page.
+/// The memory for the three 4-byte lengths of one value: that of its prefix, that of its suffix, and the one
+/// that precedes it in the plain page.
 const LENGTHS_BYTES: u64 = 12;
 
 /// Transcodes a decompressed page, if it has one of these encodings.
@@ -56,6 +57,7 @@ fn malformed() -> Error {
     corrupt("a delta-encoded page is malformed")
 }
 
+/// Fails if `bytes` exceed the size limit of a page.
 fn require_room(bytes: u64) -> Result<()> {
     if bytes > MAX_PAGE_BYTES { Err(too_large("a page expands to", MAX_PAGE_BYTES)) } else { Ok(()) }
 }
@@ -67,6 +69,7 @@ fn level_bytes(page: &Page, column: &ColumnDescriptor) -> Option<usize> {
             Some(*def_levels_byte_len as usize + *rep_levels_byte_len as usize)
         }
         Page::DataPage { buf, rep_level_encoding, def_level_encoding, .. } => {
+            // In version 1, each kind of level that the column has is stored after its length in 4 bytes.
             let levels =
                 [(column.max_rep_level(), rep_level_encoding), (column.max_def_level(), def_level_encoding)];
             levels.into_iter().filter(|(max, _)| *max > 0).try_fold(0_usize, |at, (_, encoding)| {

@@ -20,7 +20,7 @@ pub(super) enum Logical {
         scale: u8,
     },
     Date,
-    /// A time of day, with so many digits of a second.
+    /// A time of day, whose fraction of a second has `digits` decimal digits.
     Time {
         digits: u8,
     },
@@ -59,6 +59,7 @@ pub(super) enum Form {
 /// The fields of a schema. A map or a list of structs is one field.
 pub(super) fn fields(schema: &SchemaDescriptor) -> Vec<Field> {
     let mut fields: Vec<_> = (0..schema.num_columns()).map(|leaf| field(schema, leaf)).collect();
+    // The leaves of one map or list of structs have the same name, and all count as unsupported.
     fields.dedup_by(|one, other| one.name == other.name && one.logical.is_err() && other.logical.is_err());
     fields
 }

@@ -1,4 +1,5 @@
-//! The rows of a Parquet file, packed by a map's schema. Columns are matched as those of a CSV header are.
+//! Turns the rows of a Parquet file into the keys and packed rows of a map. The file's columns are matched
+//! against the map's schema by the same [`Plan`] as the header of a CSV file.
 
 use std::{fs::File, ops::Range, sync::Arc};
 
@@ -152,6 +153,8 @@ impl Packer {
             Value::Scalar(Scalar::Timestamp(time))
                 if self.local_times.contains(&field) && time.is_in_range() =>
             {
+                // The file's time has no zone, but was decoded as UTC. Read it again as a local time in the
+                // zone that the user has given.
                 let civil = time.to_string();
                 set_text(builder, column, &self.cells.read(civil.trim_end_matches('Z'), Kind::Timestamp)?)
             }
@@ -161,7 +164,8 @@ impl Packer {
     }
 }
 
-/// An element of a vector that has a column of its own, as a CSV cell.
+/// Formats a value as a CSV cell would have it, for a vector whose elements are in separate columns of the
+/// file.
 fn element(value: Value<'_>) -> String {
     match value {
         Value::Scalar(Scalar::Null) => String::new(),

@@ -36,14 +36,14 @@ const MAX_HEADER_BYTES: u64 = 32 << 10;
 pub(super) const MAX_PAGE_BYTES: u64 = 256 << 20;
 /// The maximum size of the pages of all columns that are in use for one batch.
 const MAX_BATCH_BYTES: u64 = 1 << 30;
-/// The maximum size of a fixed-size value. The library allocates it for a whole batch before it looks at the
-/// page.
+/// The maximum size of a fixed-size value. The `parquet` crate allocates it for a whole batch before it looks
+/// at the page.
 const MAX_FIXED_BYTES: i32 = 64 << 10;
 /// The size of a decoded entry of a dictionary.
 const ENTRY_BYTES: u64 = 32;
 /// The charge for an element of a list: run-length encoding lets a tiny page hold a huge row.
 const ELEMENT_BYTES: u64 = 16;
-/// The charge for an element if its list keeps its entries, and does not become a vector.
+/// The charge for an element of a list that is decoded into separate cells, instead of a vector of floats.
 const KEPT_ELEMENT_BYTES: u64 = 64;
 
 /// The memory of the pages of one row group, in bytes.
@@ -107,7 +107,8 @@ impl Length for Chunk {
 impl ChunkReader for Chunk {
     type T = bytes::buf::Reader<Bytes>;
 
-    /// Reads a page header: [`Pages`] never lets the library peek, so it asks for nothing else.
+    /// Reads and checks a page header. The `parquet` crate calls this for nothing else, because [`Pages`]
+    /// never lets it peek.
     fn get_read(&self, start: u64) -> Result<Self::T> {
         let header = self.read(start..self.end.min(start + MAX_HEADER_BYTES))?;
         match thrift::page_size(&header) {
@@ -171,6 +172,7 @@ impl Pages {
             page_bytes: AtomicUsize::new(0),
         });
 
+        // If `codec` decompresses the pages, the crate is told that they are not compressed.
         let compression = if codec.is_some() { Compression::UNCOMPRESSED } else { chunk.compression() };
         let stored = chunk.clone().into_builder().set_compression(compression).build()?;
         Ok(Pages {

@@ -27,7 +27,8 @@ pub(super) enum Pick {
     Key { field: usize, key: String },
 }
 
-/// A value of a leaf column, after its repetition level. An empty or null list has one entry, which is null.
+/// The repetition level and the value of one item of a leaf column. An empty or null list has one entry,
+/// which is null.
 pub(super) type Entry = (i16, Cell);
 
 impl Place {
@@ -51,6 +52,7 @@ impl Place {
         while is_bare_list || node.is_group() {
             match (node.get_basic_info().converted_type(), steps.first()?) {
                 (annotation, Step::Element(number)) if is_bare_list || annotation == LIST => {
+                    // A path counts elements from 1.
                     picks.push(Pick::Index(number.checked_sub(1)?));
                     if !std::mem::take(&mut is_bare_list) {
                         node = element(child(node, 0)?);
@@ -92,7 +94,8 @@ impl Place {
         keys.chain([self.field])
     }
 
-    /// The place's cell, given those of a row's fields; none if a list or a map lacks the item.
+    /// The cell at this place in one row, or `None` if a list or a map lacks the item. `cell_of` returns the
+    /// row's cell for a field.
     pub(super) fn cell<'a>(&self, cell_of: impl Fn(usize) -> &'a Cell) -> Option<&'a Cell> {
         if self.picks.is_empty() {
             return Some(cell_of(self.field));

@@ -80,7 +80,8 @@ pub struct Footer {
 }
 
 impl Footer {
-    /// Fails with `invalid` if the file is not Parquet; other errors are the file's.
+    /// Reads and checks the metadata. Fails with `invalid` if the file is not Parquet, and passes on the
+    /// errors of reading it.
     pub fn read(file: Arc<dyn RandomAccess>) -> Result<Self> {
         // A file ends with its footer, the footer's length in four bytes, and the magic number.
         let end = file.size().checked_sub(8).ok_or_else(|| corrupt("it is too short"))?;
@@ -97,8 +98,8 @@ impl Footer {
         thrift::check_footer(&bytes)
             .ok_or_else(|| corrupt("its footer is malformed, or its schema too deep or too large"))?;
         let metadata = guarded(|| {
-            // Only `decode_schema` skips the fields before the schema as the check did, and so finds the same
-            // one.
+            // The schema is decoded separately, because only `decode_schema` skips the fields before it in
+            // the same way as `check_footer`. So the schema that is decoded is the one that was checked.
             let options =
                 ParquetMetaDataOptions::new().with_schema(ParquetMetaDataReader::decode_schema(&bytes)?);
             ParquetMetaDataReader::decode_metadata_with_options(&bytes, Some(&options))

@@ -35,6 +35,7 @@ enum Shape {
     Unread,
 }
 
+// The shapes of the structs in `parquet.thrift` that the checks look into.
 const EMPTY: Shape = Struct(&[]);
 const TIME: Shape = Struct(&[Bool, Struct(&[EMPTY; 3])]);
 #[rustfmt::skip]
@@ -97,6 +98,7 @@ impl Cursor<'_> {
     /// The length of a list, and the type of its elements.
     fn list(&mut self) -> Option<(u64, u8)> {
         let head = self.byte()?;
+        // The high four bits are the length, unless they are 15: then the length follows as a varint.
         Some((if head >> 4 == 15 { self.varint()? } else { u64::from(head >> 4) }, head & 15))
     }
 
@@ -105,6 +107,8 @@ impl Cursor<'_> {
         let mut id = 0_u16;
         loop {
             let head = self.byte()?;
+            // The low four bits are the type, and 0 ends the struct. The high four bits are the difference
+            // from the previous id, and 0 means that the id follows in full.
             id = match (head >> 4, head & 15) {
                 (_, 0) => return Some(()),
                 (0, _) => self.natural()?.try_into().ok()?,

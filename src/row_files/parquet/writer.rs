@@ -30,7 +30,9 @@ pub struct Writer {
 /// The values of one column in the open row group. Only the vector of its physical type is used.
 struct Buffer {
     kind: Kind,
+    /// Parquet's definition levels: 0 for a null, 1 for a value, and 2 for an element of a vector.
     definition: Vec<i16>,
+    /// Parquet's repetition levels, for vectors only: 0 begins a row, and 1 continues it.
     repetition: Vec<i16>,
     values: Values,
 }

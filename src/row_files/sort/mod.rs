@@ -41,7 +41,8 @@ pub struct OrderCheck {
 
 impl OrderCheck {
     /// Begins the check of a file against this order. With `spans_entities`, all rows count as those of one
-    /// entity: in a live load, they may meet in context windows (protocol rule 93).
+    /// entity. A live load needs that if the rows of different entities may count in the same windows, as the
+    /// payments of two cards do in those of one merchant (protocol rule 93).
     pub fn new(order: EventOrder, spans_entities: bool) -> Self {
         OrderCheck { order, time_us: i64::MIN, tied: BTreeMap::new(), spans_entities, is_sorted: true }
     }
@@ -72,7 +73,7 @@ impl OrderCheck {
     }
 }
 
-/// Sorts when it is first read, and so on the thread of its reader.
+/// The sorted lines. The sort happens when the first one is read, so it runs on the thread of the reader.
 struct Sorting {
     lines: Lines,
     order: EventOrder,
@@ -142,8 +143,8 @@ impl EventSorter {
         EventSorter { by_key: Sorter::new(run_bytes, directory), by_time: Sorter::new(run_bytes, directory) }
     }
 
-    /// Adds a row. One that will not be written, as a filter drops it, does not delay the later rows of its
-    /// key.
+    /// Adds a row. `is_written` is false for a row that a filter will drop. Such a row does not raise the
+    /// times of the later rows with its key.
     pub fn push(
         &mut self,
         SortKey { time_us, key }: SortKey,
@@ -154,7 +155,7 @@ impl EventSorter {
         self.by_key.push(ByKey { key, number, time_us, row, is_written })
     }
 
-    /// The rows in order, each after its number.
+    /// The number and the bytes of each row, in order.
     pub fn finish(self) -> io::Result<impl Iterator<Item = io::Result<(u64, Vec<u8>)>>> {
         Ok(self.by_time()?.map(|line| line.map(|ByTime(_, line)| (line.number, line.row))))
     }

@@ -50,8 +50,9 @@ pub(crate) async fn accept(
 }
 
 /// Chooses the thread for a connection, given the number of open connections of each thread: the first with
-/// the fewest pairs. Pairs count because the SDK opens a busy and an idle connection together. Earlier
-/// threads are preferred because the first is the cheapest if it also carries peer traffic.
+/// the fewest pairs. It counts pairs because the SDK opens a busy and an idle connection together. Earlier
+/// threads are preferred, because the first may also carry the traffic between nodes, which makes it the
+/// cheapest.
 fn lane_of(connections: impl Iterator<Item = usize>) -> usize {
     connections.enumerate().min_by_key(|(_, count)| count / 2).map_or(0, |(lane, _)| lane)
 }

@@ -16,7 +16,7 @@ pub(super) struct Activity {
     /// The reference bit: a request has begun since the connection was queued.
     is_used: AtomicBool,
     is_queued: AtomicBool,
-    /// The connection is within the limit, not a spare one.
+    /// The connection is within the limit, and not one of the spare ones that are admitted for health checks.
     is_regular: AtomicBool,
 }
 

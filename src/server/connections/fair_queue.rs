@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 
 use embergrid_node::budget::Tenant;
 
-/// The head start that idleness earns, in microseconds. It puts a light client ahead of all busy ones.
+/// The head start that idleness earns, in microseconds. It puts a client that rarely runs ahead of all busy
+/// ones.
 const MAX_CREDIT_US: u64 = 2_000;
 /// The most past use that counts against a client, in microseconds.
 const MAX_DEBT_US: u64 = 50_000;
@@ -82,7 +83,7 @@ fn near(now_us: u64, used_us: u64) -> u64 {
 mod tests {
     use super::*;
 
-    /// Runs busy connections, each with its user and the length of its turns, for a second. Returns the
+    /// Runs busy connections, each with its user and the length of its time slices, for a second. Returns the
     /// percentage that each got.
     fn shares(queue: &mut FairQueue<usize>, connections: &[(&str, u64)]) -> Vec<u64> {
         let mut flows = Vec::from_iter(connections.iter().map(|(user, _)| Flow::new(Tenant::of(user))));

@@ -82,8 +82,8 @@ impl Connections {
     }
 }
 
-/// A connection's handle to its table entry. Requests clone it, so they write to no memory that other threads
-/// use.
+/// A connection's handle to its table entry. Requests clone this handle and not the table's, so they touch no
+/// reference count that other threads use.
 #[derive(Debug)]
 struct Slot {
     id: ConnectionId,
@@ -154,6 +154,7 @@ pub(super) struct ActiveRequest {
     slot: Arc<Slot>,
     /// False on a connection beyond the limit, which may only make health checks.
     pub(super) is_within_limit: bool,
+    /// Whether it is among the [`FREE_CALLS`] of its connection, and so reserves no memory.
     is_free: bool,
     _memory: Option<Reservation>,
 }
@@ -177,8 +178,8 @@ impl ActiveRequest {
         self.slot.closer()
     }
 
-    /// Counts a chunk of its response until the guard is dropped. Also returns the bytes of all such chunks
-    /// of the connection.
+    /// Counts a chunk of the response as unsent until the guard is dropped. Also returns the connection's
+    /// total of unsent bytes.
     pub(super) fn count_unsent(&self, bytes: usize) -> (Unsent, usize) {
         (Unsent { slot: self.slot.clone(), bytes }, self.slot.unsent.fetch_add(bytes, Relaxed) + bytes)
     }

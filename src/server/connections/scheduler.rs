@@ -27,7 +27,8 @@ use super::fair_queue::{FairQueue, Flow};
 
 /// The length of a slice, in microseconds. A poll that takes longer is not interrupted.
 const SLICE_US: u64 = 2_000;
-/// The yields between two slices: the thread polls its sockets, reads their messages, and runs the workers.
+/// The number of yields between two slices. The thread needs one each to poll its sockets, read their
+/// messages, and run the workers.
 const YIELDS: usize = 3;
 
 /// The scheduler of one thread.

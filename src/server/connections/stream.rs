@@ -27,7 +27,7 @@ use super::{Accepted, Connection, Gate, Place, head::HeadMemory};
 use crate::tls::{Tls, Transport};
 
 /// The longest read of HTTP/1. hyper doubles its buffer whenever a read fills it, and an idle connection
-/// keeps that buffer.
+/// keeps that buffer. Reading one byte less than 32 KiB stops the growth there.
 const MAX_READ_BYTES: u64 = (32 << 10) - 1;
 /// HTTP/2 parses frames outside of any request, where its time cannot be measured. So reads are charged at
 /// this rate.

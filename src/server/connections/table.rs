@@ -124,7 +124,8 @@ impl<H> ConnectionTable<H> {
         true
     }
 
-    /// The eligible connection that has been idle for longest.
+    /// The eligible connection that has been idle for longest. Those that were used since they were queued
+    /// move to the back on the way.
     fn oldest(&mut self, is_eligible: fn(&Activity) -> bool) -> Option<ConnectionId> {
         // Make only one pass, because other threads keep setting the bits.
         for _ in 0..=self.idle.len() {

@@ -19,6 +19,7 @@ use super::{
 };
 
 pub(super) fn methods() -> Methods {
+    // The empty list means that requests cannot be compressed.
     Methods::new("embergrid.v1.Admin", &[])
         .unary("Call", |adapter, request| Box::pin(adapter.call(request)))
         .unary("DescribeMap", |adapter, request| Box::pin(adapter.describe_map(request)))
@@ -30,6 +31,7 @@ pub(super) fn methods() -> Methods {
 impl Adapter {
     async fn call(&self, request: Request<v1::CallRequest>) -> Reply<v1::CallReply> {
         let endpoint = Endpoint::named(&request.get_ref().name).map_err(to_status)?;
+        // A read ignores an idempotency key, and any other call refuses one.
         let (caller, request) =
             if endpoint.info.effect == Effect::Read { accept_read(request)? } else { accept(request)? };
 

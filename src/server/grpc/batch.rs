@@ -1,8 +1,8 @@
 //! The unary gRPC calls on many rows: `PutAll`, `GetAll`, `RemoveAll`, `ExecuteAll` and `InvokeAll`.
 //!
-//! Each checks the caller's grant, decodes its elements into a [`Batch`], and lets the service run that. The
-//! reply has a result for each element, so one that fails does not fail the call. A large request is decoded
-//! on another thread (`offload`).
+//! Each checks the caller's grant (permission), decodes its elements into a [`Batch`], and lets the service
+//! run that. The reply has a result for each element, so one that fails does not fail the call. A large
+//! request is decoded on another thread (`offload`).
 
 use embergrid_api::resource::processor::check_argument;
 use embergrid_base::{
@@ -37,6 +37,8 @@ pub(super) async fn put(
     let map = open_map(service, caller, "Grid/PutAll", action, &request.map)?;
     check_length(request.rows.len())?;
 
+    // Both modes score the rows as they are written. `Auto` also refuses old rows for a map whose writes read
+    // other rows, because those should probably be loaded as history, to be scored later.
     let mode = if request.live { LoadMode::Live } else { LoadMode::Auto };
     let options = LoadOptions { mode, ..Default::default() };
     let plan = LoadPlan::new(map.load_target(), options, service.grid().time_of_day())?;
@@ -86,6 +88,7 @@ pub(super) async fn get(
     request: v1::GetAllRequest,
 ) -> Result<v1::GetAllReply> {
     let map = open_map(service, caller, "Grid/GetAll", Action::Read, &request.map)?;
+    // A read has neither an idempotency key nor a load plan.
     let builder = service.batch(caller, map, None, None);
     let mut batch = on_keys(builder, request.keys, Verb::Get(Default::default())).await?;
 
@@ -119,6 +122,7 @@ pub(super) async fn execute(
     let v1::ExecuteAllRequest { map, keys, update, parameters } = request;
     let map = open_map(service, caller, "Grid/ExecuteAll", Action::Update, &map)?;
     let update = bind_encoded(&update, parameters)?;
+    // An invalid update fails the whole call here, instead of failing for each key.
     map.map.parse_update(&update, service.grid().cluster_time())?;
 
     let builder = service.batch(caller, map, idempotency_key, None);
@@ -165,7 +169,7 @@ fn check_length(elements: usize) -> Result<()> {
     Ok(())
 }
 
-/// The same operation on each key.
+/// Builds a batch that applies the same operation to each key.
 async fn on_keys(builder: BatchBuilder, keys: Vec<v1::Key>, verb: Verb) -> Result<Batch> {
     check_length(keys.len())?;
     let bytes = keys.len().saturating_mul(size_of::<v1::Key>() + verb.encoded_len());
@@ -180,6 +184,7 @@ fn max_reply_bytes(service: &Service) -> usize {
     service.limits().frame_bytes / 2
 }
 
+/// Runs a batch of writes, and builds the reply from their results.
 async fn write(
     mut batch: Batch,
     max_bytes: usize,

@@ -26,7 +26,7 @@ use tokio::time::{sleep, timeout};
 
 use super::messages::PREFIX_BYTES;
 
-/// A frame of this length does not count against the budget.
+/// A frame of up to this length does not count against the budget.
 const FREE_BYTES: usize = 64 << 10;
 /// Timeout for each stage of a longer frame: its first bytes, its reservation, and its rest.
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -141,7 +141,7 @@ impl Reader {
     /// Waits until there is something to read. False at the end of the body.
     async fn fill(&mut self) -> Result<bool> {
         while self.piece.is_empty() {
-            // Even an empty slice keeps its buffer.
+            // Drop the used-up piece before waiting, because even an empty slice keeps its buffer alive.
             self.piece = Bytes::new();
             let broken = |error| Error::unavailable(format!("the stream of the session is broken: {error}"));
             let Some(piece) = self.pieces.try_next().await.map_err(broken)? else { return Ok(false) };

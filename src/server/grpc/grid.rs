@@ -2,7 +2,11 @@
 //!
 //! [`methods`] lists the calls. Each has a thin method on the [`Adapter`], which takes the authenticated
 //! caller from the request, and turns an error into a status. The functions below them, and the sibling
-//! modules, check the caller's grant and translate between the protobuf messages and the [`Service`].
+//! modules, check the caller's grant (permission) and translate between the protobuf messages and the
+//! [`Service`].
+//!
+//! The adapter takes a request with `accept_keyed` if it may have an idempotency key, with `accept_read` if
+//! it ignores one, and with `accept` if it refuses one.
 
 use std::sync::Arc;
 
@@ -291,6 +295,7 @@ async fn execute(
     Ok(v1::ExecuteReply { row: Some(rows::view(&service.latest(&map), &record)?), ignored })
 }
 
+/// Reads the rolling features of an entity, such as a card: the aggregates over its earlier events.
 async fn features(
     service: &Service,
     caller: &Caller,
@@ -305,6 +310,7 @@ async fn features(
     Ok(v1::GetFeaturesReply { features: Some(rows::features(&service.latest(&map), name, &record)?) })
 }
 
+/// Counts all rows, or only those that lack the score of one binding, which ties a model to the map.
 async fn size(service: &Service, caller: &Caller, request: v1::SizeRequest) -> Result<v1::SizeReply> {
     let map = open_map(service, caller, "Grid/Size", Action::Read, &request.map)?;
     service.check_identity(&map, request.expected)?;
@@ -315,6 +321,7 @@ async fn size(service: &Service, caller: &Caller, request: v1::SizeRequest) -> R
     Ok(v1::SizeReply { size })
 }
 
+/// Drops the state from which rolling features are computed, for one entity or for all idle ones.
 async fn forget(service: &Service, caller: &Caller, request: v1::ForgetRequest) -> Result<v1::ForgetReply> {
     let map = open_map(service, caller, "Grid/Forget", Action::Update, &request.map)?;
     service.check_identity(&map, request.expected)?;

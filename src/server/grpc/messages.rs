@@ -24,7 +24,7 @@ use crate::inflate::inflate;
 
 /// The prefix of a message: whether it is compressed, and its length.
 pub(super) const PREFIX_BYTES: usize = 5;
-/// A message up to this length counts as small, regardless of its contents.
+/// A message up to this length is admitted without an estimate of its decoded size.
 const SMALL_BYTES: usize = 1 << 10;
 
 /// Admits the messages of the calls whose request is a single message. The default value knows no calls, and
@@ -53,6 +53,7 @@ impl MessageAdmission {
     }
 }
 
+/// The settings and the reservation with which the messages of one request are admitted.
 struct Call {
     admission: Arc<MessageAdmission>,
     /// The message type of the request.
@@ -61,8 +62,8 @@ struct Call {
     share: Arc<Reservation>,
 }
 
-/// Splits a body into its messages, each with its prefix. Unlike a session's reader, it reserves nothing for
-/// a stated length, so its buffer grows only as bytes arrive.
+/// Splits a body into its messages, each with its prefix. Unlike the reader in `frames.rs`, it reserves
+/// nothing for a stated length, so its buffer grows only as bytes arrive.
 struct Messages {
     call: Call,
     pieces: BodyDataStream,

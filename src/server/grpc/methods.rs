@@ -29,7 +29,7 @@ use tonic_prost::ProstCodec;
 
 use super::response::{Adapter, Reply};
 
-/// The handler of a method.
+/// The handler of a method with the request `Q` and the response `R`.
 type Method<Q, R> = for<'a> fn(&'a Adapter, Request<Q>) -> BoxFuture<'a, Reply<R>>;
 /// A method together with the decoding of its request and the encoding of its response.
 type Route = Box<dyn Fn(Call) -> BoxFuture<'static, http::Response<Body>> + Send + Sync>;
@@ -73,8 +73,8 @@ impl Methods {
         self.route::<Q, R>(name, Box::new(route))
     }
 
-    /// Adds a unary method on a hot path. It has its own copy of tonic's machinery, and encodes its response
-    /// in place.
+    /// Adds a unary method on a hot path. It has its own copy of tonic's machinery, so that its response is
+    /// encoded straight into tonic's buffer.
     pub(super) fn hot_unary<Q, R>(self, name: &'static str, method: Method<Q, R>) -> Self
     where
         Q: Message + Default + 'static,

@@ -37,7 +37,8 @@ pub(super) async fn answer(
     Ok(v1::PredictReply { version: version.version, rows: scored.len() as u32, outputs })
 }
 
-/// Decodes the schema of a request's rows. It is the last of `schemas`; the others are its ancestors.
+/// Decodes the schema of a request's rows. It is the last of `schemas`; the others are its ancestors, the
+/// earlier versions from which it has evolved.
 pub(super) fn schema_of(schemas: &[v1::Schema]) -> Result<Arc<Schema>> {
     if schemas.iter().map(|schema| schema.columns.len()).sum::<usize>() > MAX_SCHEMA_COLUMNS {
         return Err(Error::invalid(format!(

@@ -38,6 +38,7 @@ pub(super) async fn open(
     };
     let query = Query { map, condition: bind_encoded(&request.r#where, request.parameters)?, limit, form };
 
+    // A client that will remove these rows says so, to get that into the audit log.
     let pages = if request.for_removal {
         service.query_for_removal(caller, query).await?
     } else {

@@ -20,7 +20,7 @@ pub(super) struct Adapter {
 }
 
 impl Adapter {
-    /// Turns a result into the response for `caller`.
+    /// Turns a result into the response for `caller`. An error loses the details that the caller may not see.
     pub(super) fn reply<T>(&self, caller: &Caller, result: Result<T>) -> Reply<T> {
         match result {
             Ok(message) => Ok(Response::new(message)),

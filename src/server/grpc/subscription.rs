@@ -47,6 +47,7 @@ pub(super) async fn open(
 /// The form of the messages that a subscriber has asked for.
 #[derive(Clone, Copy)]
 struct Form {
+    /// Rows are sent in their stored format, and not by column names.
     packed: bool,
     /// Events come with their position and without a token.
     positions: bool,
@@ -71,7 +72,10 @@ impl Form {
             Notice::SnapshotEnd => {
                 v1::SubscribeReply { token: token(), snapshot_end: true, ..Default::default() }
             }
+            // A bookmark advances the subscriber's position without any event.
             Notice::Bookmark => v1::SubscribeReply { token: token(), ..Default::default() },
+            // The subscriber has fallen behind the retained log, so a fresh snapshot of the partition
+            // follows.
             Notice::Overrun { partition } => {
                 v1::SubscribeReply { partition: partition.0.into(), overrun: true, ..Default::default() }
             }

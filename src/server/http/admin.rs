@@ -4,7 +4,7 @@
 //! too, and from the JSON schema of its request.
 //!
 //! A request's fields come from the path, the query and a JSON body. For two calls, the body is a file
-//! instead.
+//! instead: a document that declares resources, or a WebAssembly module.
 
 use std::sync::LazyLock;
 
@@ -148,8 +148,8 @@ fn add(fields: &mut Fields, name: &str, value: &Value) -> Result<()> {
     fields.push(name, &to_raw_value(value).expect("a value has a JSON form"))
 }
 
-/// The value of a parameter. A text that is not of the schema's type stays a text, which the request then
-/// refuses.
+/// Converts the text of a path or query parameter to the type in its schema. If that fails, it stays a
+/// string, which the call refuses when it parses its request.
 fn parameter(schema: &Value, text: &str) -> Value {
     // An optional field has a list of types.
     let parsed = match schema["type"].as_str().or(schema["type"][0].as_str()) {

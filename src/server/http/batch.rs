@@ -58,7 +58,8 @@ pub(super) async fn put(call: Call) -> Result<Response> {
     JsonBatch::decode(&call, map, body, Some(plan), decode, encode).await?.write().await
 }
 
-/// The put of each row without its value, and the mode of the load.
+/// The put of each row without its value, and the mode of the load. *History* is old rows that are stored
+/// without scores, and get them later from a backfill.
 fn put_mode(call: &Call) -> Result<(v1::PutOp, LoadMode)> {
     let mut put = put_options(call)?;
     let mode = match call.parse(parameter::HISTORY)? {
@@ -77,6 +78,7 @@ fn put_mode(call: &Call) -> Result<(v1::PutOp, LoadMode)> {
     Ok((put, mode))
 }
 
+/// Reads the options of a load. The plan decides how its rows are checked and ordered.
 fn plan_load(call: &Call, map: &MapView, mode: LoadMode) -> Result<LoadPlan> {
     let label_delay = call.text(parameter::LABEL_DELAY).map(LoadOptions::parse_label_delay).transpose();
     let label_delay = label_delay.map_err(|error| error.within("the parameter `label_delay`"))?;
@@ -101,6 +103,7 @@ pub(super) async fn update(call: Call) -> Result<Response> {
 
     let body = call.batch_body().await?;
     let mut batch = JsonBatch::decode(&call, map, body, Some(plan), decode, encode).await?;
+    // A key may lack its affinity, the part that decides its partition. A scan then finds its row first.
     batch.batch.complete_keys().await.map_err(|error| error.within("nothing was done"))?;
     batch.write().await
 }
@@ -214,6 +217,7 @@ struct JsonBatch {
 }
 
 impl JsonBatch {
+    /// Reads the body and decodes it, for a batch without a load plan.
     async fn read(
         call: &Call,
         decode: impl FnMut(&MapView, &[u8]) -> Element + Send + 'static,

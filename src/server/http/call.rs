@@ -134,7 +134,8 @@ impl Call {
     }
 
     /// Whether the map in the path has the layout that the header `if-map-layout` expects; true without that
-    /// header. The checked map is kept, so that the handler works on the same definition.
+    /// header. The layout is a token that changes with the map's key and columns. The checked map is kept, so
+    /// that the handler works on the same definition.
     pub(super) fn has_expected_layout(&mut self) -> Result<bool> {
         let Some(expected) = self.headers.get(IF_MAP_LAYOUT.name) else { return Ok(true) };
         if self.segment("map").is_empty() {
@@ -197,6 +198,7 @@ impl Call {
     pub(super) async fn json<T: DeserializeOwned + JsonSchema>(&self) -> Result<T> {
         let body = self.body().await?;
         let read = serde_json::from_slice(if body.is_empty() { b"{}" } else { &body });
+        // `Short` bounds what the parser allocates, and `Object` refuses an array in place of an object.
         read.map(|Short(Object(object))| object).map_err(|error| invalid_body(&error, T::json_schema))
     }
 

@@ -64,7 +64,8 @@ pub(super) fn value(map: &Map, unit: Option<TimeUnit>, text: &[u8]) -> Result<By
         .map_err(|error| if has_key { error.hint("the key goes only in the path") } else { error })
 }
 
-/// A row of a batch, which holds its key among its columns. It may bring the derived columns `writable`.
+/// Decodes a row of a batch, which holds its key among its columns. `writable` are the columns that the grid
+/// normally derives, but that this load may set.
 pub(super) fn keyed_value(
     map: &Map,
     unit: Option<TimeUnit>,
@@ -84,7 +85,8 @@ pub(super) fn keyed_value(
     Ok((members.key(map)?, row.into()))
 }
 
-/// Refuses a row of a batch whose text leaves out one of the columns `inputs`. `packed` is that row.
+/// Refuses a row of a batch whose text leaves out one of the columns `inputs`, which models read. An explicit
+/// null is accepted. `packed` is that row.
 pub(super) fn require_members(map: &Map, inputs: &[usize], text: &[u8], packed: &[u8]) -> Result<()> {
     let Some(schema) = map.schema() else { return Ok(()) };
     let row = RowRef::trusted(schema, packed)?;
@@ -206,6 +208,7 @@ pub(super) fn batch<T>(body: &[u8], mut read: impl FnMut(&[&[u8]]) -> Result<T>)
             .hint("a batch is a JSON array of rows or keys")
     };
 
+    // This also accepts bare `NaN` and `Infinity`, which are not JSON.
     let split = with_bare_words(body, |text| {
         let List::<&RawValue, MAX_BATCH_ROWS>(elements) = serde_json::from_slice(text)?;
         let texts: Vec<&[u8]> = elements.into_iter().map(|element| element.get().as_bytes()).collect();

@@ -65,6 +65,8 @@ fn encode(notice: Notice, map: &MapView, subscription: &mut Subscription) -> Res
             events.iter().map(|event| change(map, partition, event)).collect::<Result<_>>()?
         }
         Notice::SnapshotEnd => vec![marker("snapshot_end", &json!({}))],
+        // A bookmark only advances the id. An overrun says that the client has fallen behind the retained
+        // log, and gets a fresh snapshot of the partition.
         Notice::Bookmark => vec![marker("bookmark", &json!({}))],
         Notice::Overrun { partition } => vec![marker("overrun", &json!({ "partition": partition }))],
         Notice::Unavailable { partition } => vec![marker("unavailable", &json!({ "partition": partition }))],

@@ -94,7 +94,8 @@ fn why_cut_off(grid: &Grid, health: &ClusterHealth) -> Option<String> {
     let catalog = grid.catalog();
     let mut peers = catalog.member(grid.me())?.cut_from.clone();
 
-    // A node whose bad link leads to the control leader cannot learn that it was taken out.
+    // A node whose bad link leads to the leader of the control group cannot learn from the catalog that it
+    // was taken out of service, so it goes by its own observations.
     if grid.leader().is_none() {
         peers.extend(health.bad_links().iter().filter_map(|link| link.peer_of(grid.me())));
     }
@@ -108,6 +109,8 @@ fn why_cut_off(grid: &Grid, health: &ClusterHealth) -> Option<String> {
     ))
 }
 
+/// The reason why the node is not part of its cluster yet: it has no catalog, or one of the addresses through
+/// which it joins belongs to another cluster.
 fn why_not_joined(grid: &Grid) -> Option<String> {
     if grid.adopted() == CatalogVersion::default() {
         return Some(NOT_LOADED.to_owned());
@@ -119,7 +122,7 @@ pub(crate) fn not_ready(reason: &str) -> Response {
     probe(Check::Ready, Some(reason))
 }
 
-/// The startup check: a rollout may proceed to the next node.
+/// The startup check: a rolling restart may proceed to the next node.
 pub(super) fn started(service: &Service) -> Response {
     probe(Check::Started, why_not_started(service.grid()).as_deref())
 }
@@ -128,6 +131,7 @@ fn why_not_started(grid: &Grid) -> Option<String> {
     if let Some(reason) = why_not_joined(grid) {
         return Some(reason);
     }
+    // With `node.hold_rollout = false`, the operator has chosen not to wait for replicas.
     if !grid.holds_rollout() {
         return None;
     }
@@ -139,7 +143,7 @@ fn why_not_started(grid: &Grid) -> Option<String> {
     if grid.memory().get(&grid.me()).is_some_and(|memory| memory.disk.is_full) {
         return Some("the disk of this node is full or hangs".to_owned());
     }
-    // The other nodes may be the last ones that can score with it.
+    // The other nodes may be the last ones that can run such a model, so they must not be restarted.
     if !grid.unavailable_models().is_empty() && catalog.members().count() > 1 {
         return Some("this node cannot load a model; `embergrid cluster status` names it".to_owned());
     }
@@ -250,6 +254,7 @@ fn rows(service: &Service, partitions: &[PartitionId]) -> Result<u64> {
     partitions.iter().map(of).sum()
 }
 
+/// Answers a Prometheus scrape, after updating the gauges that are computed on demand.
 pub(super) async fn metrics(call: Call) -> Result<Response> {
     let grid = call.service.grid();
     grid.observe_enrichment().await;
@@ -315,7 +320,8 @@ fn measure(grid: &Grid) {
     });
 }
 
-/// None for a map that has had no verification.
+/// The metrics of a map's verifications, the jobs that recompute its rolling features and compare them with
+/// the stored ones. `None` for a map that has had none.
 fn verification_state(grid: &Grid, catalog: &Catalog, map: &Map) -> Option<VerificationState> {
     let settings = map.rolling.as_ref()?.verify;
     let oldest = catalog.verifications(map.id).next()?;

@@ -89,12 +89,14 @@ async fn dispatch(
             let as_text = call.flag(parameter::BIG_INTEGERS_AS_TEXT)?;
             let response = match call.has_expected_layout() {
                 Ok(true) => answer(call).await,
-                // The map does not have the layout that the request expects. The body is read all the same:
-                // otherwise the connection would be reset, and the client might miss the response.
+                // The map's key or columns differ from what the header `if-map-layout` expects. The body is
+                // read all the same: otherwise the connection would be reset, and the client might miss the
+                // response.
                 Ok(false) => call.batch_body().await.and(Err(layout_changed())),
                 Err(error) => Err(error),
             };
 
+            // `disclose` removes the details of an error that the caller may not see.
             let response = response.map_err(|error| service.disclose(&caller, error))?;
             Ok(if as_text { big_integers::as_text(response) } else { response })
         }

@@ -65,6 +65,7 @@ async fn package(call: &Call) -> Result<Package> {
     // Check the grant again, because the token may have been revoked during the upload.
     call.check(Need::Deploy)?;
 
+    // The reference rows are a sample against which drift is measured. Here they are never optional.
     let reference =
         call.text(parameter::REFERENCE).map(|path| take_reference(&mut files, path, false)).transpose()?;
     let manifest = files.remove(MANIFEST).map(|bytes| String::from_utf8(bytes.into())).transpose();

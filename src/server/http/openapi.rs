@@ -45,7 +45,8 @@ fn description() -> Value {
     })
 }
 
-/// The named schemas so far. A field with a default is optional in a request, and required in a response.
+/// The named schemas so far. There are two generators, because a field with a default is optional in a
+/// request, but required in a response.
 struct Schemas {
     requests: SchemaGenerator,
     responses: SchemaGenerator,
@@ -154,8 +155,9 @@ impl Schemas {
     }
 }
 
-/// The beginning of the operation of an administrative call, and its parameters. A field is in the path, or
-/// else in the body if that is free for it, or else in the query.
+/// Starts the OpenAPI operation of an administrative call, and returns it with its parameters. A field that
+/// is not in the path goes into a JSON body. It goes into the query instead if the method takes no body, or
+/// the body is a file.
 fn admin_operation(route: &Route, call: &AdminRoute) -> (Value, Vec<Value>) {
     let has_body = route.request.is_none() && !["GET", "DELETE"].contains(&route.method);
     let mut parameters = Vec::new();
@@ -203,7 +205,7 @@ fn parameter(location: &str, name: &str, description: &str, mut schema: Value, i
     parameter
 }
 
-/// An absent body stands for `{}`.
+/// Describes a request body. It is optional if `{}` is valid, because an absent body stands for that.
 fn request_body(media_type: &str, schema: &Value, resolved: &Value) -> Value {
     json!({ "required": !may_be_empty(resolved), "content": { media_type: { "schema": schema } } })
 }

@@ -85,6 +85,7 @@ pub(crate) async fn pack_batch(
 fn pack(model: &ModelVersion, texts: &[&[u8]], memory: Reservation) -> Result<Packed> {
     let schema = Arc::new(infer_schema(model, texts)?);
     let pack = |(at, text): (usize, &&[u8])| {
+        // No time unit is given, and members that are not in the schema are skipped.
         let row = read_json(&schema, None, text, |_, _| true)
             .map_err(|error| error.within(format_args!("row {at}")))?;
         memory.take(row.len()).map(|()| row.into())
@@ -94,6 +95,7 @@ fn pack(model: &ModelVersion, texts: &[&[u8]], memory: Reservation) -> Result<Pa
 
 /// A feature of the model, and its values in the rows so far.
 struct Feature {
+    /// The type that the model takes for it.
     input: Kind,
     values: Observed,
     /// The last row that named it.

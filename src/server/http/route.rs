@@ -79,10 +79,12 @@ pub(super) enum Need {
 }
 
 impl Route {
+    /// A route that needs no token.
     pub(super) fn open(name: &'static str, path: &'static str, answer: fn(&Service) -> Response) -> Self {
         Route::with(name, path, Handler::Open(answer))
     }
 
+    /// A route that needs a grant. Its name begins with its method.
     pub(super) fn new<F>(name: &'static str, path: &'static str, need: Need, answer: fn(Call) -> F) -> Self
     where
         F: Future<Output = Result<Response>> + Send + 'static,
@@ -111,6 +113,7 @@ impl Route {
         }
     }
 
+    /// Sets the description for users.
     pub(super) fn says(self, says: &'static str) -> Self {
         Route { says, ..self }
     }
@@ -120,6 +123,7 @@ impl Route {
         self
     }
 
+    /// Lets the route take an idempotency key.
     pub(super) fn keyed(self) -> Self {
         Route { is_keyed: true, ..self }
     }
@@ -136,6 +140,7 @@ impl Route {
         }
     }
 
+    /// Declares that the request body is a `T` as JSON.
     pub(super) fn takes<T: JsonSchema>(self) -> Self {
         self.takes_as::<T>(JSON)
     }
@@ -145,6 +150,7 @@ impl Route {
         self
     }
 
+    /// Declares that the response with this status is a `T` as JSON.
     pub(super) fn gives<T: JsonSchema>(self, status: u16) -> Self {
         self.gives_as::<T>(status, JSON)
     }

@@ -122,6 +122,7 @@ pub(super) struct Forgotten {
     forgotten: u64,
 }
 
+/// Drops the state from which an entity's rolling features are computed. Its rows stay.
 pub(super) async fn forget(call: Call) -> Result<Response> {
     let map = call.map()?;
     let name = call.text(parameter::ENTITY);
@@ -151,7 +152,7 @@ async fn value(call: &Call, map: &Arc<MapView>) -> Result<Bytes> {
     offload(body.len(), move || decode::value(&map.map, unit, &body)).await
 }
 
-/// The row that the primary has computed.
+/// The row that the partition's primary has computed for a dry run or a read of features.
 fn computed(outcome: Outcome) -> Result<Record> {
     outcome.record.ok_or_else(|| Error::internal("the answer lacks the row"))
 }

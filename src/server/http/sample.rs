@@ -78,7 +78,7 @@ fn known_columns(map: &MapView, names: &str) -> Result<Vec<String>> {
         .map
         .schema()
         .ok_or_else(|| Error::invalid("a plain map has no columns").hint("omit `columns`"))?;
-    // A name may contain a comma.
+    // A column name may contain a comma, so the whole text is tried as one name first.
     if schema.column(names).is_some() {
         return Ok(vec![names.to_owned()]);
     }

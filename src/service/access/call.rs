@@ -1,8 +1,9 @@
 //! The steps that all administrative calls share: the check of their grants, and their audit record.
 //!
-//! The table of calls in [`embergrid_api::admin`] gives each call a [`CallInfo`], which names the grants that
-//! it needs and says whether it changes anything. [`Service::call`] checks those grants, runs the call's
-//! [`Handle`], and records the outcome, so that no handler can forget either step.
+//! A grant is a permission of a user, such as `write:payments`. The table of calls in
+//! [`embergrid_api::admin`] gives each call a [`CallInfo`], which names the grants that it needs and says
+//! whether it changes anything. [`Service::call`] checks those grants, runs the call's [`Handle`], and
+//! records the outcome, so that no handler can forget either step.
 
 use std::sync::Arc;
 
@@ -23,14 +24,16 @@ pub trait Handle<C: AdminCall> {
 pub struct Context {
     pub(crate) caller: Caller,
     pub(crate) info: &'static CallInfo,
-    /// The catalog against which the grants were checked. In a later one, a binding may be on another map.
+    /// The catalog against which the grants were checked. In a later one, the subject of the call may belong
+    /// to another map, for which the caller has no grant.
     pub(crate) catalog: Arc<Catalog>,
     /// The audit record, which is written when the handler returns. That of a read is discarded.
     pub(crate) act: Act,
 }
 
 impl Context {
-    /// Checks a further grant. The refusal of a change is recorded as its outcome, under its subject.
+    /// Checks a further grant. For a read, a refusal is audited at once. For a change, it becomes the outcome
+    /// in the call's own audit record.
     pub(crate) fn check(&self, need: Need<'_>) -> Result<()> {
         match self.info.effect {
             Effect::Read => self.caller.check_need(self.info.audit_name, need),
@@ -65,7 +68,8 @@ impl Service {
 }
 
 impl Caller {
-    /// Whether the job is a backtest of this caller, who then needs no grant `admin` to see and control it.
+    /// Whether the job is a backtest that this caller has started. The caller then needs no grant `admin` to
+    /// see and control it.
     pub(crate) fn owns_backtest(&self, job: &Job) -> bool {
         job.is_backtest() && job.owner == self.id() && self.may(Action::Read(&job.map_name))
     }
@@ -77,6 +81,7 @@ impl Caller {
     /// exist.
     pub fn authorize(&self, catalog: &Catalog, info: &CallInfo, subject: &str) -> Result<()> {
         let call = info.audit_name;
+        // A binding or a job takes the grants on the map to which it belongs.
         let check_owner = |grants: &[MapGrant], map: Result<&String>| {
             self.check(call, Action::Connect)?;
             let map = map.inspect_err(|error| self.note_refusal(call, Some(shown_name(subject)), error))?;

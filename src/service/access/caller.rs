@@ -1,4 +1,4 @@
-//! The identified client of a request, and the checks of its grants.
+//! The identified client of a request, and the checks of its grants (permissions such as `write:payments`).
 //!
 //! Every method of the service gets a [`Caller`], and asks it whether an action is allowed. A failed check is
 //! written to the audit log. An [`Act`] is the audit record of an administrative action in progress: it
@@ -49,7 +49,8 @@ impl Caller {
         self.user().map(|user| user.id)
     }
 
-    /// The tenant that the caller's memory is charged to.
+    /// The tenant that the caller's memory is charged to. The node shares its memory budget fairly among
+    /// tenants.
     pub fn tenant(&self) -> Tenant {
         self.id().map_or(Tenant::ANONYMOUS, |id| Tenant::of(&id))
     }

@@ -1,4 +1,5 @@
-//! The access tokens of local users that are valid at present.
+//! The valid access tokens of local users, which the cluster's catalog defines, as opposed to those of an
+//! identity provider.
 //!
 //! [`Logins`] is an immutable snapshot, which is replaced when the catalog changes or a token expires. All
 //! streams that were opened with one token share a [`Login`]. Revoking that login closes them, so a

@@ -2,7 +2,7 @@
 //!
 //! - [`Service::authenticate`] finds the caller of every request by its access token, once, before anything
 //!   else looks at it. The token is a local user's, or one of an OpenID Connect provider.
-//! - Each method of the service checks the grant that it needs, with [`Caller::check`].
+//! - Each method of the service checks the grant (permission) that it needs, with [`Caller::check`].
 //! - Operations on rows are checked one by one, in the [pipeline](crate::pipeline).
 //! - [`Service::call`] checks the grants of an administrative call, and then runs its [`Handle`].
 //! - The [`audit`] log records refusals, administrative actions and scans.
@@ -65,10 +65,12 @@ impl Access {
         Access { grid: grid.clone(), logins, providers, audit }
     }
 
+    /// Finds the login for a token, which all requests with that token share.
     async fn login(&self, token: impl FnOnce() -> Result<AccessToken>) -> Result<Arc<Login>> {
         let version = self.grid.catalog().version;
         let mut logins = self.logins.borrow().clone();
-        // A user may have been added, changed or removed a moment ago.
+        // A user may have been added, changed or removed a moment ago, so wait until the logins have caught
+        // up with the catalog.
         if logins.version() < version {
             let mut following = self.logins.clone();
             let latest = following.wait_for(|logins| logins.version() >= version).await;

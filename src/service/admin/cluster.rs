@@ -1,5 +1,6 @@
-//! The handlers of an operator's calls on nodes and partitions: draining or forgetting a node, resetting lost
-//! partitions, resolving diverged copies, and resetting the time.
+//! The handlers of an operator's calls on nodes and partitions: draining a node (moving its replicas away) or
+//! forgetting it, resetting lost partitions, resolving diverged copies (those with committed writes that
+//! their partition has continued without), and resetting the time.
 //!
 //! The caller's grants have been checked already. Each handler only names its subject for the audit log, and
 //! passes the change on to the cluster.

@@ -1,5 +1,5 @@
 //! Describes a map to a client. Clients pack and unpack rows themselves, and for that they need the map's id,
-//! its schemas, and the bindings whose scores are in its rows.
+//! its schemas, and its bindings, each of which ties a model to the map and stores its scores in the rows.
 
 use std::sync::Arc;
 
@@ -16,7 +16,8 @@ impl Service {
     pub fn describe_map(&self, caller: &Caller, name: &str) -> Result<v1::MapDescription> {
         caller.check("Admin/DescribeMap", Action::Describe(name))?;
         let catalog = self.grid.catalog();
-        // Clients keep the id, which may name another map after an aborted restore.
+        // Fail for a map that is being restored: clients keep its id, which may name another map if the
+        // restore is aborted.
         if catalog.restoring.is_some() {
             self.map(name)?;
         }
@@ -24,7 +25,8 @@ impl Service {
         let found = catalog.map(name)?;
         let mut description = map(&catalog, &self.grid.view(), found)?;
         if !caller.may(Action::Read(name)) {
-            // An entity that is not a column is named by its expression.
+            // An entity that is not a column is named by its expression, which only a reader of the map may
+            // see.
             let is_column = |name: &str| found.schema().is_some_and(|schema| schema.column(name).is_some());
             description.entities.retain(|entity| entity.name.as_deref().is_none_or(is_column));
             description.is_replaying = false;
@@ -67,7 +69,8 @@ fn map(catalog: &Catalog, view: &View, map: &Arc<Map>) -> Result<v1::MapDescript
     })
 }
 
-/// The entity of the rolling features, and those of the context windows.
+/// The kinds of entities, such as cards or merchants, whose events the map aggregates. The map's own entity
+/// comes first, and has no name.
 fn entities(map: &MapView) -> Vec<v1::EntityDescription> {
     let own = map.rolling.is_some().then_some(None);
     let describe = |name: Option<&str>| v1::EntityDescription {
@@ -78,6 +81,7 @@ fn entities(map: &MapView) -> Vec<v1::EntityDescription> {
     own.into_iter().chain(map.entities().into_iter().map(Some)).map(describe).collect()
 }
 
+/// Describes a binding with its former definitions, whose scores may still be in rows.
 fn binding(binding: &Binding) -> v1::BindingDescription {
     let former = binding.former.iter().map(|former| v1::BindingDescription {
         id: former.id.0,

@@ -4,6 +4,9 @@
 //! its rolling features are read. A caller forgets one entity, or all that have been idle for some time. The
 //! request goes to the primaries, which drop the states through their partitions' logs, so that all replicas
 //! follow.
+//!
+//! Besides its own entity, a map may keep window states of others, such as the merchant of a payment. Each of
+//! these is defined by a *section* of the map.
 
 use std::collections::BTreeMap;
 
@@ -35,6 +38,7 @@ const BATCH: usize = 256;
 /// The partitions of a node that wait for such an entry at the same time.
 const PARALLEL: usize = 16;
 
+/// The request to the primaries. Each partition answers with the number of entities that it has forgotten.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Forget {
     map: MapId,
@@ -47,9 +51,9 @@ type WindowStateIds = Vec<MapId>;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 enum Entities {
-    /// By the key of its window states.
+    /// One entity, given by the key of its window states.
     One(WindowStateIds, Key),
-    /// All of these kinds without an event after this time.
+    /// All entities of these kinds that have no event after this time.
     IdleSince(Vec<WindowStateIds>, Timestamp),
 }
 
@@ -132,7 +136,7 @@ async fn forget(
     Ok(total)
 }
 
-/// Forgets entities for other nodes from now on.
+/// Registers the handler for the [`Forget`] requests of other nodes.
 pub(crate) fn serve(grid: &Grid, net: &Net) {
     gather::serve::<Forget>(grid, net);
 }
@@ -187,7 +191,8 @@ impl Forget {
                 .map(|window_state| Ok(Key::from_packed(window_state.key())?));
             let mut idle = idle.collect::<Result<Vec<_>>>()?;
 
-            // The partition checks this again, but does not say how many it has kept.
+            // Keep only the entities that are idle under the other ids too. The partition checks this again,
+            // but does not say how many it has spared, so the count would be too high.
             for other in ids.iter().filter(|id| **id != scanned) {
                 for key in std::mem::take(&mut idle) {
                     if grid.read(partition, other.window_states(), &key)?.as_ref().is_none_or(is_idle) {

@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::peers::gather::{self, PartitionRequest, Parts, gather};
 
-/// Timeout for the primaries. A status leaves out what is missing then: it is needed most while something is
-/// wrong.
+/// Timeout for the primaries. A status goes on without the missing answers, because it is needed most while
+/// something is wrong.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Asks for the progress of the replicas.
@@ -41,12 +41,12 @@ pub(crate) async fn progress(grid: &Grid) -> BTreeMap<PartitionId, Account> {
     let take = |partition, account| drop(accounts.insert(partition, account));
     // A partition without a primary has nobody to answer for it.
     let led: Vec<PartitionId> = grid.partitions().filter(|one| grid.primary_of(*one).is_some()).collect();
-    // Parts that have arrived count, whatever becomes of the rest.
+    // The answers that have arrived are kept, even if the others fail or time out.
     let _ = tokio::time::timeout(TIMEOUT, gather(grid, &ReplicationProgress, led, take)).await;
     accounts
 }
 
-/// Answers other nodes from now on.
+/// Registers the handler for the [`ReplicationProgress`] requests of other nodes.
 pub(crate) fn serve(grid: &Grid, net: &Net) {
     gather::serve::<ReplicationProgress>(grid, net);
 }

@@ -1,4 +1,5 @@
-//! The calls of an analyst: setting the label of a row, and drafting the rules of a binding.
+//! The calls of an analyst: setting the label of a row, and drafting the rules by which a binding (which ties
+//! a model to a map) turns scores into decisions.
 //!
 //! A label is a column whose value becomes known after the row was scored, such as whether a payment was
 //! fraud. Several analysts may review one row, so a label is set by compare-and-set: a SQL update whose
@@ -30,6 +31,7 @@ impl Handle<SetLabel> for Service {
         let SetLabel { map, key, affinity, label, value, previous } = request;
         let map = self.map(&map)?;
         let key = Key::parse(&key, map.map.key_kind, affinity.as_deref())?;
+        // The audit log must not contain keys, so it names the row by a hash.
         let row_hash = Digest::of(key.text().as_bytes()).to_string()[..16].to_owned();
         let change = LabelChange::new(&map.map, label, value, previous.unwrap_or(Parameter::Null))?;
         cx.act.add_details([format!("row {row_hash}: {}", change.describe())]);

@@ -89,7 +89,7 @@ pub enum ElementResult<'a> {
 
 impl Service {
     /// Begins a batch on the rows of one map. The caller's grants are checked for each element. A batch of
-    /// puts or patches has a plan.
+    /// puts or patches is a *load*, and has a `plan` that says how its rows are checked and ordered.
     pub fn batch(
         &self,
         caller: &Caller,
@@ -132,7 +132,8 @@ impl BatchBuilder {
     pub fn collect(self, elements: impl Iterator<Item = Element>) -> Result<Batch> {
         let BatchBuilder { mut batch, mut operations } = self;
         for (index, element) in elements.enumerate() {
-            // An operation is identified before its labels are dated, which depends on the clock.
+            // The operation gets its identity for retries first, because `admit` may add the current time to
+            // a row's labels, and that would differ in a retry.
             let fault =
                 match element.and_then(|(key, verb)| batch.admit(operations.operation(index, key, verb))) {
                     Ok(operation) => {
@@ -157,6 +158,7 @@ impl BatchBuilder {
             batch.refused.push_back(Refused { after: batch.operations.len(), key: None, error });
         }
 
+        // Only the events of a map with rolling features have an order in which they must be written.
         if batch.load.plan().order().is_some() {
             batch.load.queue(batch.operations.iter().map(|put| (&put.key, put.verb.row())));
         }
@@ -165,6 +167,8 @@ impl BatchBuilder {
 }
 
 impl Batch {
+    /// Checks a put or a patch against the load's plan. A put gets the row that the load returns, if that has
+    /// added times to it.
     fn admit(&mut self, mut operation: BulkOperation) -> std::result::Result<BulkOperation, Fault> {
         if matches!(operation.verb, Verb::Put(_) | Verb::Patch(_))
             && let Some(dated) = self.load.admit(&operation.key, operation.verb.row())?
@@ -175,7 +179,8 @@ impl Batch {
         Ok(operation)
     }
 
-    /// Completes the keys that lack their affinity, with one scan for all. Elements without a row fail.
+    /// Completes the keys that lack their affinity (the part that decides the partition), with one scan for
+    /// all. Elements without a row fail.
     pub async fn complete_keys(&mut self) -> Result<()> {
         let keys = self.operations.iter().map(|operation| &operation.key);
         let Some(mut found) = KeySearch::new(keys) else { return Ok(()) };
@@ -241,12 +246,12 @@ impl Batch {
         self.refused.extend(earlier.into_iter().map(|refused| Refused { after, ..refused }));
     }
 
-    /// The result of the next element; none after the last. Elements are executed a window at a time; events
-    /// all at once.
+    /// The result of the next element; none after the last. Elements are executed a window at a time, except
+    /// for ordered events, which are executed all at once.
     ///
     /// Once the response is full, `reached_limit` names its limit. Then only writes that have already been
-    /// executed get their results, and the other elements fail as `overloaded`. So they do if the node lacks
-    /// the memory for their results.
+    /// executed get their results, and the other elements fail as `overloaded`. They also fail in that way if
+    /// the node lacks the memory for their results.
     pub async fn next(&mut self, reached_limit: Option<&str>) -> Option<ElementResult<'_>> {
         let position = self.returned;
         self.returned += 1;
@@ -303,9 +308,10 @@ impl Batch {
         self.load.report(&self.map.map.name, found)
     }
 
-    /// Whether the map may already have rows with windows: a replay (the backfill's pass over the rows) is
-    /// under way, or the load's check finds such a row. The replay is tested first, so that one which ends
-    /// meanwhile is not missed.
+    /// Whether the map may already have rows whose time windows were computed, and so lack the past events of
+    /// this load. (These are the windows of rolling features, not those of a batch.) That is so if a replay
+    /// (the backfill's pass over the rows) is under way, or the load's check finds such a row. The replay is
+    /// tested first, so that one which ends meanwhile is not missed.
     async fn may_have_windows(&mut self) -> Result<bool> {
         let Batch { bulk, map, load, .. } = self;
         let Some(check) = load.past_events_check() else { return Ok(false) };
@@ -333,6 +339,7 @@ impl Batch {
     }
 }
 
+/// Whether the row with this key exists, and has had its time windows computed.
 async fn has_windows(bulk: &mut Bulk, map: &Arc<MapView>, key: &Key) -> Result<bool> {
     let read = bulk.execute_window(&[BulkOperation::get(key.clone())]).await.into_iter().next();
     let Some(record) = read.map_or(Ok(None), |done| done?.read())? else { return Ok(false) };

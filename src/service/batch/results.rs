@@ -23,7 +23,8 @@ pub(super) struct ResultMemory {
     window_bytes: usize,
     /// The longest result so far.
     longest: Option<usize>,
-    /// After one refusal nothing else runs, so that the writes of a row keep their order.
+    /// The first failure to reserve memory. Later operations that return rows fail with it too, so that the
+    /// writes of a row keep their order.
     refusal: Option<Error>,
 }
 
@@ -45,7 +46,7 @@ impl ResultMemory {
         let each = match verb {
             // The result of a read shares the stored row until it is encoded.
             Verb::Get(_) => 0,
-            // The encoded row. Its primary reserves the other copies.
+            // Only the encoded row is reserved here. The row's primary reserves the other copies.
             Verb::Execute(_) | Verb::Invoke(_) => longest,
             // The others are answered without rows.
             _ => return Ok(wanted),
@@ -55,7 +56,8 @@ impl ResultMemory {
             return Err(refusal.clone());
         }
 
-        // Until a result has shown how long rows are, the worst case of a whole window would fill the share.
+        // Until a result has shown how long rows are, only one result is reserved: a whole window of the
+        // longest possible rows would fill the share.
         let counted = |count| if self.longest.is_some() { count } else { 1 };
         let reserve = |count| self.reservation.grow_to(self.bytes + counted(count) * each).map(|()| count);
         let reserved = reserve((self.window_bytes / longest.max(1)).clamp(1, wanted)).or_else(|_| reserve(1));

@@ -1,6 +1,7 @@
-//! Binds the parameters of conditions and updates, at the node that a client asks.
+//! Replaces the placeholders in SQL conditions and updates, such as `:value`, with the request's parameters.
 //!
-//! Everything behind that edge sees a text with literals: forwarding, jobs, idempotency and the audit log.
+//! This happens at the node that a client asks. So forwarding, jobs, idempotency and the audit log all see a
+//! plain text with literals.
 
 use embergrid_base::row::Parameters;
 use embergrid_client::wire::{decode_parameters, v1};

@@ -1,5 +1,8 @@
 //! The JSON form of rows, scores and lineage, shared by HTTP and the command line.
 //!
+//! A *binding* ties a model to a map, and stores the model's results in each row as *scores*. A row's
+//! *lineage* says which binding and model version each score comes from.
+//!
 //! Each type borrows from its source and is serialized straight from the packed row. The source is a
 //! [`Record`] on a node (`of_record`), or a [`Row`] that the SDK has received (`of_row`). The doc comments of
 //! the types are in the OpenAPI description.

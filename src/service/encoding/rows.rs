@@ -1,8 +1,8 @@
 //! Converts keys, rows and scores between the node's types and the protobuf messages of the wire format.
 //!
 //! A row has two forms on the wire. The SDK and other nodes use it *packed*, as it is stored, with bindings
-//! named by their ids. Other clients use columns and bindings by name. A row's *lineage* says which binding
-//! and model version each of its scores comes from.
+//! (which tie a model to a map) named by their ids. Other clients use columns and bindings by name. A row's
+//! *lineage* says which binding and model version each of its scores comes from.
 
 use std::{borrow::Cow, collections::HashMap};
 
@@ -58,6 +58,7 @@ pub fn value(map: &MapView, wire: Option<v1::Row>, mode: v1::PutMode) -> Result<
                 Error::invalid(format!("the map `{}` is plain: its values are bytes", map.map.name))
                     .hint("give the value as `row.packed`")
             })?;
+            // Old rows that are loaded as history may set some columns that the grid otherwise generates.
             let writable = if mode == v1::PutMode::History { map.history_columns() } else { Vec::new() };
             pack(schema, &writable, &columns.values)
         }
@@ -137,8 +138,8 @@ fn columns(row: RowRef<'_>) -> v1::Columns {
     }
 }
 
-/// Encodes the answer to a read of features: the context windows of `entity_name`, or else the rolling
-/// features.
+/// Encodes the answer to a read of features: those of the entity `entity_name`, such as a merchant, or else
+/// those of the map's own entity.
 pub fn features(map: &MapView, entity_name: Option<&str>, record: &Record) -> Result<v1::Columns> {
     let features = feature_values(map, entity_name, record)?;
     Ok(v1::Columns { values: features.map(|(name, value)| (name.to_owned(), wire_value(value))).collect() })
@@ -223,7 +224,8 @@ pub fn decisions(map: &MapView, outcome: &Outcome) -> Vec<v1::DecisionValue> {
 /// Decodes a row from another node, and checks its value against the schema.
 pub fn record(map: &MapView, key: &Key, stored: &v1::Stored) -> Result<Record> {
     if let Some(schema) = map.map.schema() {
-        // A row without a version may lack required columns: a purge has left only its scores.
+        // A row without a version may lack required columns, so it is not fully checked. It comes from an
+        // answer that was kept for retries, of which an erasure has left only the scores.
         match stored.version {
             0 => RowRef::trusted(schema, &stored.value)?,
             _ => RowRef::new(schema, &stored.value)?,

@@ -9,7 +9,8 @@ pub struct Limits {
     pub frame_bytes: usize,
     /// The longest body of an HTTP request that holds a batch of rows, or tensors.
     pub batch_bytes: usize,
-    /// The credit of a session: the most operations that it may have between decoding and reply.
+    /// The credit of a session, the long-lived stream of an SDK: the most operations that it may have between
+    /// decoding and reply.
     pub session_operations: usize,
     /// The most bytes of those operations.
     pub session_bytes: usize,

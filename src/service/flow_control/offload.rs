@@ -29,7 +29,7 @@ pub async fn offload<T: Send + 'static>(
         return work();
     }
 
-    // Not through `always_offload`: each generic layer is compiled once for every caller.
+    // This does not call `always_offload`, because each generic layer is compiled once for every caller.
     downcast(run_blocking(&PERMITS, erase(work)).await)
 }
 

@@ -3,8 +3,12 @@
 //! A client that loads many rows can fill the queues of the workers or of the scoring threads, so that the
 //! writes of other clients miss their deadlines. While such a queue is congested, a batch that counts as a
 //! bulk write ([`Throttle::is_bulk`]) therefore waits in a [`Line`] for a [`Permit`]. Bulk writes then queue
-//! in their own connections, where the deadlines of bindings do not run, and not in front of the writes of
-//! other clients. A line admits one batch at a time, alternates between users, and bounds every wait.
+//! in their own connections, where the deadlines for their scores do not run yet, and not in front of the
+//! writes of other clients. A line admits one batch at a time, alternates between users, and bounds every
+//! wait.
+//!
+//! A batch is an HTTP or gRPC request, or a *frame*: one message of a session, the long-lived stream of an
+//! SDK.
 
 use std::{
     collections::BTreeMap,
@@ -36,7 +40,8 @@ pub(crate) const MIN_BULK_LEN: usize = 2;
 const AVERAGED_LENS: usize = 16;
 /// With this many operations in flight, all further writes of a session count as a bulk write.
 const BULK_IN_FLIGHT: usize = 64;
-/// The longest wait at the head of a line. The congestion may come from writes that are not throttled.
+/// The longest wait at the head of a line. It is bounded because the congestion may come from writes that are
+/// not throttled, and so may never end.
 const MAX_HEAD_WAIT: Duration = Duration::from_millis(100);
 /// The longest wait in all, however long the line is: the deadlines of operations run meanwhile.
 const MAX_WAIT: Duration = Duration::from_secs(2);
@@ -132,7 +137,8 @@ impl Throttle {
     }
 }
 
-/// Whether the writes to a map pass through a queue.
+/// Whether the writes to a map pass through a queue. All go through the workers, but only those that wait for
+/// a model's score go through the score pool.
 pub(crate) fn passes(map: &MapView, queue: Queue) -> bool {
     queue == Queue::Workers || map.bindings.iter().any(|binding| binding.mode == Mode::Sync)
 }

@@ -1,8 +1,10 @@
-//! Cooperative scheduling: a session or the trial of a schema works for a millisecond or two (one time
-//! slice), then yields to the other tasks of its thread.
+//! Cooperative scheduling: long work runs for a millisecond or two (one time slice), then yields to the other
+//! tasks of its thread. Such work is a session, the stream of an SDK's operations, or a scan that tries a new
+//! schema on stored rows.
 //!
 //! Tokio never preempts a task, so long work would otherwise delay all connections of the thread.
-//! [`SessionSlices`] measures its slices by the clock, and [`TimeSlices`] by counting steps of work.
+//! [`SessionSlices`] measures its slices by the clock, and [`TimeSlices`] by counting *steps*, units of work
+//! of about a nanosecond.
 
 use std::{
     pin::Pin,

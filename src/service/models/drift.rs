@@ -1,4 +1,5 @@
-//! The admin calls for drift: how far the rows of a binding have moved from a reference distribution.
+//! The admin calls for drift: how far the rows that a binding scores have moved from a reference
+//! distribution. A binding ties a model to a map.
 //!
 //! A report covers either live writes or the stored rows that satisfy a condition, and a new reference is
 //! taken from stored rows. This file runs the query for those rows; the grid computes the statistics.
@@ -51,7 +52,8 @@ impl Handle<SetDriftReference> for Service {
 }
 
 impl Service {
-    /// The rows that satisfy a condition, without history that still awaits its features.
+    /// Streams the rows that satisfy a condition. Rows that were loaded as history and still await their
+    /// features are left out.
     fn complete_rows(
         &self,
         caller: &Caller,

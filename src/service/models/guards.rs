@@ -1,5 +1,5 @@
-//! Drives guarded rollouts, in which a binding's candidate revision serves a growing share of the rows, step
-//! by step.
+//! Drives guarded rollouts. A binding ties a model to a map; in a rollout, its *candidate*, a new revision,
+//! serves a growing share of the rows, step by step.
 //!
 //! A guard is a limit on a share of rows, by which a step passes or is rolled back. Each node counts its own
 //! rows. The control leader (the leader of the catalog's Raft group) periodically sums the counts of all
@@ -39,6 +39,7 @@ impl CountStep {
     }
 }
 
+/// Registers the handler for the requests of other nodes.
 pub(crate) fn serve(grid: &Grid, net: &Net) {
     let grid = grid.downgrade();
     net.answer(move |_, request: CountStep| {
@@ -52,6 +53,8 @@ pub(crate) fn serve(grid: &Grid, net: &Net) {
 pub(crate) async fn run(grid: Grid, audit: Audit) {
     let mut changes = grid.follow();
     loop {
+        // Sleep no longer than the shortest time for which a step is held. Without a guarded rollout, wait
+        // for the catalog to change.
         let hold_ms = candidates(&changes.borrow_and_update()).filter_map(Candidate::hold_ms).min();
         match hold_ms {
             Some(ms) => tokio::time::sleep(INTERVAL.min(Duration::from_millis(ms.unsigned_abs()))).await,

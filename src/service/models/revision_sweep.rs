@@ -1,9 +1,10 @@
 //! Garbage collection of revision logs.
 //!
-//! A binding keeps a log of its revisions. Stored rows name the revisions that gave them their scores,
-//! decisions and reasons, so a *surplus* revision, one that is no longer recent, may be dropped only if no
-//! row names it. The control leader asks the primary of each partition which revisions its rows name, and
-//! proposes to forget the other surplus ones.
+//! A binding, which scores the rows of a map, keeps a log of its definitions, called *revisions*. Stored rows
+//! name the revisions that gave them their scores, decisions and reasons (the explanations of scores). So a
+//! *surplus* revision, one that is no longer recent, may be dropped only if no row names it. The control
+//! leader, which leads the catalog's Raft group, asks the primary of each partition which revisions its rows
+//! name, and proposes to forget the other surplus ones.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -73,8 +74,8 @@ pub(crate) async fn run(grid: Grid) {
 /// Drops those of the given revisions that no row of the map names. Stops early once all are known to be
 /// named.
 async fn sweep(grid: &Grid, map: MapId, mut unnamed: Vec<SurplusRevision>) -> Result<()> {
-    // Each primary adopts this node's version before it answers, so no later write is served by one of these
-    // revisions.
+    // Each primary adopts this node's catalog version before it answers, so no later write is served by one
+    // of these revisions.
     grid.adopt(grid.catalog().version).await?;
 
     let mut request = FindRefs { map, columns: BTreeSet::new() };
@@ -138,6 +139,7 @@ impl FindRefs {
     fn mark(&self, schema: &Schema, record: &Record, found: &mut BTreeSet<RevisionRef>) -> Result<()> {
         for from in record.lineage() {
             found.insert(RevisionRef::Score(from.binding, from.revision));
+            // Reasons that are still to be computed need their revision too.
             if let Some(owed) = from.owed_reasons {
                 found.insert(RevisionRef::OwedReasons(owed));
             }

@@ -1,4 +1,5 @@
-//! The admin calls that change which revision of a binding serves, and the one that lists its revisions.
+//! The admin calls that change which revision of a binding serves, and the one that lists its revisions. A
+//! *binding* says how the rows of a map are scored, and a *revision* is one definition of it.
 //!
 //! A new revision is tried as a *candidate* beside the *stable* one: as a shadow it serves no row, and as a
 //! canary some entities. It is then promoted or rolled back. All four changes go through
@@ -30,6 +31,7 @@ impl Handle<Shadow> for Service {
     async fn handle(&self, cx: &mut Context, request: Shadow) -> Result<Applied> {
         let Shadow { binding, model, file, revision } = request;
         check_stable(cx.catalog.binding(&binding)?, revision)?;
+        // The stable revision was checked above, so none is passed on. A shadow needs no `force`.
         self.control_rollout(cx, &binding, RolloutAction::shadow(model.as_deref(), file)?, None, false).await
     }
 }
@@ -67,6 +69,8 @@ impl Handle<BindingRevisions> for Service {
         let name = request.binding.as_str();
         let map = request.map.as_deref();
 
+        // Without a map in the request, take one that has revisions of this binding and that the caller may
+        // see.
         let is_granted = |map: &str| caller.may(Action::Define(map)) || caller.may(Action::Read(map));
         let last =
             || catalog.maps_of_revisions(name).map(|map| map.name.as_str()).find(|map| is_granted(map));
@@ -145,6 +149,7 @@ impl Service {
             report.resource.spec = caller.disclose_binding(&binding.name, &report.resource.spec)?;
             report.changes.extend(after.revision_log_warning(&catalog, binding.map));
             report.changes.extend(mixed_vectors(&catalog, &after).map(|mixed| mixed.to_string()));
+            // A caller who may not read the map must not learn the binding's expressions and rules.
             if !caller.may(Action::Read(&binding.spec.map)) {
                 report.diff.clear();
                 report.changes.retain(|change| !change.contains(RULE_ORDER));
@@ -166,6 +171,7 @@ impl Service {
 }
 
 impl Caller {
+    /// The spec of a binding as this caller may see it: without its expressions, unless it may read the map.
     fn disclose_binding(&self, name: &str, spec: &Json) -> Result<Json> {
         kind_named(BindingSpec::KIND)?.disclose(name, spec, &|action| self.may(action))
     }
@@ -241,6 +247,7 @@ pub(crate) fn check_stable(binding: &Binding, expected: Option<u32>) -> Result<(
     }
 }
 
+/// Refuses a change that expects another newest revision, which is the candidate if there is one.
 fn check_revision(binding: &Binding, expected: Option<u32>) -> Result<()> {
     let newest = binding.newest_revision();
     match expected {

@@ -48,6 +48,7 @@ impl Service {
         name: &str,
         upload: BoxFuture<'_, Result<Package>>,
     ) -> Result<Deployed> {
+        // `act` is the audit record of the deployment.
         let mut act = caller.begin("Admin/Deploy", Action::Deploy(name), &shown_name(name))?;
 
         // The upload is not part of the audited work below, because an abandoned upload has changed nothing.
@@ -85,7 +86,8 @@ impl Service {
         Ok(status)
     }
 
-    /// Adds a warning to each applied binding whose model is too slow for its deadline.
+    /// Adds a warning to each applied binding, which ties a model to a map, if its model is too slow for the
+    /// time that a write waits for its score.
     pub(crate) fn warn_of_slow_models(&self, catalog: &Catalog, report: &mut [Applied]) {
         let warning = |name: &str| {
             let binding = catalog.binding(name).ok().filter(|binding| binding.spec.mode == Mode::Sync)?;

@@ -1,7 +1,7 @@
 //! Scatter-gather: sends a request to the primary of every partition, and collects their answers.
 //!
-//! A subject implements [`PartitionRequest`], registers it with [`serve`] on every node, and calls
-//! [`gather`]. The partitions are grouped by the node that leads them, so each node gets one call. If a
+//! A module that needs this implements [`PartitionRequest`], registers it with [`serve`] on every node, and
+//! calls [`gather`]. The partitions are grouped by the node that leads them, so each node gets one call. If a
 //! partition fails, for example because its primary has changed, [`FanOut`] decides whether and when it is
 //! asked again.
 
@@ -25,7 +25,7 @@ pub trait PartitionRequest: Clone + Serialize + DeserializeOwned + Send + Sync +
     /// The name of the call between nodes: unique among all calls.
     const NAME: &'static str;
 
-    /// The lane of that call.
+    /// The class of traffic of that call. The default is for small and urgent messages.
     const LANE: Lane = Lane::Control;
 
     /// The answer for one partition.
@@ -45,7 +45,7 @@ pub type Parts<T> = Vec<(PartitionId, Result<T>)>;
 /// A request on its way to another node.
 #[derive(Debug, Serialize, Deserialize)]
 struct NodeRequest<R> {
-    /// The catalog version that the sender knows.
+    /// The catalog version that the sender knows. The receiver waits until it has reached that version.
     catalog: CatalogVersion,
     request: R,
     partitions: Vec<PartitionId>,
@@ -132,7 +132,7 @@ async fn ask<R: PartitionRequest>(
     }
 }
 
-/// Answers such requests of other nodes from now on.
+/// Registers the handler that answers the requests `R` of other nodes.
 pub fn serve<R: PartitionRequest>(grid: &Grid, net: &Net) {
     let grid = grid.downgrade();
     net.answer(move |_, received: NodeRequest<R>| {

@@ -14,6 +14,7 @@ use embergrid_types::{JoinId, MapId, PartitionId, Result};
 pub(crate) struct PartitionScan {
     map: MapId,
     partition: PartitionId,
+    /// Identifies the replica at which the scan began; `None` before the first shard.
     replica: Option<JoinId>,
     next: Option<Cursor>,
 }

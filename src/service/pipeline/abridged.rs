@@ -1,8 +1,9 @@
 //! Shortens the row in the reply to a forwarded write, if the client will not get that row.
 //!
-//! The forwarding node reads only the row's scores, decisions and context status, so its other texts and
-//! bytes can be emptied. This matters because a short request can make a long row, by a lookup or a patch,
-//! and the replies of a batch must fit into one message.
+//! A write is *forwarded* if the client has sent it to a node that does not lead its partition. That node
+//! reads only the row's scores, its decisions and the status column `CONTEXT`, so the other texts and bytes
+//! can be emptied. This matters because a short request can make a long row, by patching it or copying
+//! columns from another map, and the replies of a batch must fit into one message.
 
 use embergrid_base::row::{CONTEXT, Kind, Scalar, Schema, with_scores};
 use embergrid_core::store::{Parts, Record};

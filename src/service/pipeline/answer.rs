@@ -21,11 +21,12 @@ use crate::encoding::answers;
 pub(crate) enum Answer<'a> {
     /// The result of a read on this node.
     Read { found: Result<Option<Record>>, map: &'a MapView, only_version: bool },
-    /// The result of a write on this node.
+    /// The result of a write on this node. `has_row` says that the client gets the row, as after an update.
     Written { outcome: Result<Outcome>, map: &'a MapView, has_row: bool },
-    /// The window states that a row would read or count in, and the time at this node.
+    /// The keys of the window states that a row would read or count in, and the time at this node. A window
+    /// state is the summary of an entity's events from which its rolling features are computed.
     Located(Vec<WindowKey>, Now),
-    /// Another node's reply, as it was received, and this node's newest view.
+    /// Another node's reply, as it was received, and this node's newest view of the maps.
     Forwarded(Element<'a>, &'a View),
     /// The operation was refused, and not executed.
     Refused(Error),
@@ -48,6 +49,7 @@ pub(crate) trait AnswerSink {
 /// Answers encoded in protobuf, for the frames of a session and for other nodes.
 #[derive(Debug, Default)]
 pub(crate) struct EncodedReplies {
+    /// The encoded replies, as the repeated field 2 of a frame.
     ready: Packed<2>,
     needs_rows: bool,
     pub(super) encoder: ReplyEncoder,

@@ -3,7 +3,11 @@
 //!
 //! The operations are cut into *windows* of at most [`Bulk::WINDOW`], which run one after the other, each
 //! through a pipeline of its own. No key occurs twice in a window, so retries within it cannot reorder the
-//! operations on a row. (These windows are unrelated to the window states of rolling features.)
+//! operations on a row.
+//!
+//! These windows are unrelated to *window states*, the summaries of an entity's events from which rolling
+//! features are computed. Rows of one load that share a window state get *ranks*, by which they are counted
+//! in order.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -125,6 +129,7 @@ impl Bulk {
                     ..batch_rank
                 })
             };
+            // Builds the put of one row, with its ranks.
             let chained = |(attempt, ranks): (&Attempt, &Vec<BatchRank>)| {
                 let ranks: Vec<_> = ranks.iter().copied().filter_map(to_wire).collect();
                 let verb = match puts[attempt.row].verb.clone() {
@@ -139,6 +144,7 @@ impl Bulk {
             let results = self.execute(&window).await;
             load.check_order(&ranks, &results);
 
+            // Note which partitions are down. These three classes of error only refuse the row itself.
             for (put, result) in window.iter().zip(&results) {
                 if result.as_ref().is_err_and(|error| {
                     !matches!(error.class, Class::Invalid | Class::Conflict | Class::Overloaded)
@@ -178,6 +184,7 @@ impl Bulk {
         yield_now().await;
         let Service { grid, limits, window_queues, .. } = &self.service;
         let is_slow = are_scored(window) && self.max_writes() < Self::WINDOW;
+        // The permit limits the windows in flight for a slow model.
         let window_permit =
             if is_slow { window_queues.take(self.map.map.id, grid.score_threads()).await } else { None };
         let permit = self.admit(window).await;
@@ -310,6 +317,7 @@ async fn await_answers(pipeline: &mut Pipeline<Vec<SingleAnswer<'_>>>) -> Option
     })
 }
 
+/// The final result of an operation that is not retried any more.
 fn conclude(answer: SingleAnswer<'_>) -> Result<Done> {
     let result = answer.result.ok_or_else(unexpected)?.map_err(|failure| match failure {
         Failure::Transient(error) => Error { class: Class::Unavailable, ..error }.hint("retry in a moment"),

@@ -17,7 +17,8 @@ use xxhash_rust::xxh3::Xxh3;
 use crate::access::Caller;
 
 const MAX_KEY_BYTES: usize = 255;
-/// Leaves numbers for the rows of any batch.
+/// The highest number of a first write. It is half the range, so that adding the index of a row cannot
+/// overflow.
 const MAX_NUMBER: u64 = i64::MAX as u64;
 
 /// The idempotency key of a request, bound to its caller.
@@ -121,6 +122,7 @@ impl IdempotencyKey {
             None => (Digest::of(&[&self.scope.0[..], &occurrence(key).to_le_bytes(), &row].concat()), 1, 0),
         };
 
+        // The session id is made from the first eight bytes of the digest.
         let session =
             SessionId::of_key(scope.0.iter().take(8).fold(0, |id, byte| id << 8 | u64::from(*byte)));
 
@@ -157,8 +159,8 @@ fn single<'a>(name: &str, mut values: impl Iterator<Item = &'a [u8]>) -> Result<
     }
 }
 
-/// The key of a put, completed with the affinity in its row, which is part of the row's identity. `None` if
-/// there is nothing to complete.
+/// The key of a put, completed with the affinity in its row. The affinity is the value that decides the
+/// partition, and is part of the row's identity. `None` if there is nothing to complete.
 fn completed_key(map: &MapView, key: &Key, verb: &Verb) -> Option<Key> {
     let (Verb::Put(put), Some(schema)) = (verb, map.map.schema()) else { return None };
     schema.affinity()?;
@@ -188,6 +190,8 @@ impl Fingerprinter {
                 self.bytes("put").numbers(options).row(map, &put.value)
             }
             Verb::Patch(v1::PatchOp { assigned, values, corrects }) => {
+                // `assigned` is a bitmap of columns. Its trailing zero bytes depend on the number of columns,
+                // and are left out.
                 let used = assigned.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
                 self.bytes(if *corrects { "correction" } else { "patch" })
                     .bytes(&assigned[..used])

@@ -49,7 +49,8 @@ pub(super) struct LocalExecutor {
     last_update: LastUpdate,
     tally: Tally,
     tenant: Tenant,
-    /// The memory of the stored rows in the answers, if no client's backpressure bounds them.
+    /// The reservation for the stored rows in the answers. It is set only where no client's backpressure
+    /// bounds them, as for a batch from another node.
     pub(super) answer_memory: Option<Reservation>,
 }
 
@@ -66,9 +67,11 @@ struct Write {
     tag: u32,
     bytes: usize,
     map: Arc<MapView>,
+    /// Whether the client gets the resulting row, as after an update or a dry run.
     has_row: bool,
-    /// Whether the answer may have the old row. False if the client may not read: a retry gets the answer of
-    /// the first attempt, at which the client may still have been allowed to.
+    /// Whether the answer may have the old row. It is false if the client may not read. This is enforced here
+    /// too, because a retry gets the answer of the first attempt, when the client may still have had that
+    /// permission.
     wants_old: bool,
     /// Whether the answer is for a client that may not read.
     redact: bool,
@@ -309,6 +312,7 @@ fn returns_row(op: &Op) -> bool {
     wants_old(op) || matches!(op, Op::Update(_))
 }
 
+/// Whether the write builds its new row from a copy of the stored one.
 fn copies_row(op: &Op) -> bool {
     matches!(op, Op::Update(_) | Op::Patch(_) | Op::Invoke(_) | Op::SetTtl { .. })
 }

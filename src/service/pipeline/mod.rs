@@ -5,8 +5,9 @@
 //! it there ([`forward`]). Answers arrive at the protocol's [`AnswerSink`] in any order, with the tags of
 //! their operations.
 //!
-//! Everything runs in the protocol's own task. A session that is not polled, because its client does not
-//! read, uses no more than its credit, the limit on its operations and bytes in flight (protocol rule 12).
+//! Everything runs in the protocol's own task. So a *session*, the long-lived stream of an SDK, is not polled
+//! while its client does not read. It then uses no more than its *credit*, the limit on its operations and
+//! bytes in flight (protocol rule 12).
 
 mod abridged;
 mod answer;
@@ -66,6 +67,7 @@ pub(super) struct Pipeline<S> {
     permissions: Permissions,
     /// The client has the answers to all requests with lower numbers.
     acknowledged_below: u64,
+    /// The maps, as of the catalog version that this node has adopted.
     view: Arc<View>,
     primaries: Arc<Primaries>,
     local: LocalExecutor,
@@ -170,7 +172,7 @@ impl<S: AnswerSink> Batch<'_, S> {
         self.pipeline.answers.bytes() < ANSWER_BYTES && self.pipeline.has_credit()
     }
 
-    /// Whether an operation would add to a queue.
+    /// Whether an operation would add to `queue`, which is that of the workers or of the scoring threads.
     pub(super) fn adds_to(&self, queue: Queue, operation: &Operation<'_>) -> bool {
         !operation.verb.is_read()
             && self.pipeline.view.maps.get(&operation.map).is_some_and(|map| passes(map, queue))
@@ -192,7 +194,8 @@ impl<S: AnswerSink> Batch<'_, S> {
         false
     }
 
-    /// Adds an operation of a session under its idempotency key and occurrence.
+    /// Adds an operation of a session that has an idempotency key. `key` is that key with the write's
+    /// *occurrence*, which tells apart the writes to one row under the same key.
     #[cold]
     #[inline(never)]
     pub(super) fn push_keyed(&mut self, operation: Operation<'_>, caller: &Caller, key: (&[u8], u32)) {
@@ -245,7 +248,8 @@ impl<S: AnswerSink> Batch<'_, S> {
         }
 
         let partition = grid.partition_of(&operation.key);
-        // Any node can locate a row, also while its partition is down.
+        // `Locate` only computes which window states (the summaries behind rolling features) a row would
+        // touch. Any node can answer it, even while the row's partition is down.
         let node = if matches!(operation.verb, Verb::Locate(_)) {
             Some(grid.me())
         } else {

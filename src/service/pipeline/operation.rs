@@ -2,6 +2,9 @@
 //!
 //! Every protocol produces an [`Operation`]. At the node that leads the row's partition, [`BatchEnv::check`]
 //! validates it against its map before anything is executed, and turns it into a read or a [`Request`].
+//!
+//! A key may have an *affinity*, a value such as a card number that decides its partition. A *verb* is the
+//! action of an operation, such as put or get.
 
 use std::sync::{Arc, Weak};
 
@@ -52,7 +55,8 @@ pub(crate) struct Operation<'a> {
 /// A well-formed protobuf operation.
 pub(crate) struct Decoded<'a> {
     pub(crate) tag: u32,
-    /// The client's idempotency key, not yet validated, and the write's occurrence.
+    /// The client's idempotency key, not yet validated, and the write's occurrence, which tells apart the
+    /// writes to one row under that key.
     pub(crate) idempotency_key: Option<(&'a [u8], u32)>,
     /// An error for an invalid key, a missing verb, or a map of another cluster.
     pub(crate) operation: Result<Operation<'a>>,
@@ -173,8 +177,17 @@ pub(super) struct BatchEnv<'a> {
 /// An operation that has been validated against its map.
 #[derive(Debug)]
 pub(super) enum Checked<'a> {
-    Read { map: MapId, key: Key, only_version: bool },
-    Write { map: &'a Arc<MapView>, request: Box<Request> },
+    Read {
+        map: MapId,
+        key: Key,
+        only_version: bool,
+    },
+    Write {
+        map: &'a Arc<MapView>,
+        request: Box<Request>,
+    },
+    /// The answer to `Locate`: the keys of the window states, the summaries behind rolling features, that the
+    /// row would touch.
     Located(Vec<WindowKey>),
 }
 
@@ -189,11 +202,13 @@ impl<'a> BatchEnv<'a> {
         let Operation { number, keyed, map: id, key, deadline_ms, verb, .. } = operation;
         let map = self.view.maps.get(&id).ok_or_else(|| no_map(self.grid, id))?;
 
-        // A features request uses only the affinity of its key.
+        // A request for rolling features names an entity and not a row, so only the affinity of its key is
+        // used.
         if !matches!(verb, Verb::Features(_)) {
             check_key(map, &key)?;
         }
-        // The value of another entity has that entity's type, which the partition checks.
+        // It may name another kind of entity than the map's affinity. The partition then checks the value's
+        // type.
         let is_other_entity = matches!(&verb, Verb::Features(op) if op.entity.is_some());
         if let Some(schema) = map.map.schema()
             && !is_other_entity
@@ -201,6 +216,7 @@ impl<'a> BatchEnv<'a> {
             row::require_affinity(schema, &key)?;
         }
 
+        // These order the puts of one bulk load among each other.
         let precedence = if let Verb::Put(put) = &verb { put.precedence() } else { Precedence::default() };
         let ranks = match &verb {
             Verb::Put(put) if !put.ranks.is_empty() => window_keys::ranks_of(self.grid, map, &key, put)?,
@@ -328,7 +344,8 @@ fn remove(op: v1::RemoveOp) -> Result<Op> {
     }
 }
 
-/// The partition looks the processor up, so that a retry gets its first answer even if the processor is gone.
+/// The operation that calls an entry processor, a user's WebAssembly module. Only the partition looks the
+/// processor up, so that a retry gets its first answer even if the processor is gone.
 fn invoke(grid: &Grid, v1::InvokeOp { processor, argument, user }: v1::InvokeOp) -> Result<Op> {
     check_argument(&argument)?;
 

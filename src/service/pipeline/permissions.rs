@@ -34,7 +34,7 @@ enum Need {
     Write,
     /// Both read and write, because the answer reveals the existing row.
     Update,
-    /// Both write and admin, because history is stored without decisions.
+    /// Both write and admin, because old rows that are loaded as history bypass the decision rules.
     LoadHistory,
     /// Read, write and admin, because a correction is an update that changes the past.
     Correct,
@@ -51,8 +51,9 @@ impl Permissions {
         self.caller.user().is_some() || audit_name(verb).is_some()
     }
 
-    /// Refuses an operation that the client may not perform. If the client may not read, removes the old row
-    /// and the context from the answer. A call of a processor gets the id of the client's user.
+    /// Refuses an operation that the client may not perform. If the client may not read, the answer will lack
+    /// the old row and the context, the values that a write reads from other rows. A call of an entry
+    /// processor gets the id of the client's user.
     pub(super) fn restrict(&mut self, grid: &Grid, view: &View, operation: &mut Operation<'_>) -> Result<()> {
         let permissions = match self.last {
             Some((map, permissions)) if map == operation.map => permissions,
@@ -134,7 +135,8 @@ impl Need {
     }
 }
 
-/// The name in the audit log of an operation that can change the fixed columns of an event.
+/// The name in the audit log of an operation that can change the fixed columns of an event; `None` for all
+/// others. In an event map, those columns normally keep the values of the row's first write.
 #[inline]
 fn audit_name(verb: &Verb) -> Option<&'static str> {
     match verb {

@@ -11,8 +11,8 @@ use embergrid_types::Result;
 use super::{AnswerSink, Batch, Operation};
 
 impl<S: AnswerSink> Batch<'_, S> {
-    /// Adds an operation of a request that began under `opened`. Columns that were added since are missing,
-    /// as in the rows that it has stored before.
+    /// Adds an operation of a request that began when the map was as in `opened`. Columns that were added
+    /// since have no value, just as in the rows that this request has already stored.
     pub(super) fn push_repacked(&mut self, mut operation: Operation<'_>, opened: &MapView) {
         let pipeline = &mut *self.pipeline;
         if let Verb::Put(put) = &mut operation.verb
@@ -28,7 +28,8 @@ impl<S: AnswerSink> Batch<'_, S> {
 /// Packs the row of a put again, if the map in `view` has columns that the row lacks.
 ///
 /// # Errors
-/// `outdated` if the row was so from the start, or a model or a rule would read a null in a new column.
+/// `outdated` if the row already lacked a column when the request began, or if a model or a rule would read a
+/// null in a new column.
 fn repack(put: &mut PutOp, opened: &MapView, view: &View) -> Result<()> {
     let Some(map) = view.maps.get(&opened.map.id) else { return Ok(()) };
     let (Some(schema), Some(opened_schema)) = (map.map.schema(), opened.map.schema()) else { return Ok(()) };
@@ -45,6 +46,7 @@ fn repack(put: &mut PutOp, opened: &MapView, view: &View) -> Result<()> {
         return Err(outdated_row(&columns[index]));
     }
 
+    // Setting no scores just packs the row under the present schema.
     put.value = with_scores(schema, &put.value, &[])?.into();
     Ok(())
 }

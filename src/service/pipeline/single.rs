@@ -1,9 +1,9 @@
 //! Executes single operations from unary calls and HTTP. Each gets its own pipeline, and is retried when that
 //! is safe.
 //!
-//! These operations have no session, whose request numbers would deduplicate retries. So [`SingleAnswer`]
-//! classifies each failure by the operation's [`Safety`]: a read or a write with an idempotency key can
-//! always be repeated, any other write only if it certainly had no effect.
+//! Unlike the writes of an SDK's session, these have no request numbers that would deduplicate retries. So
+//! [`SingleAnswer`] classifies each failure by the operation's [`Safety`]: a read or a write with an
+//! idempotency key can always be repeated, any other write only if it certainly had no effect.
 
 use std::{future::poll_fn, time::Duration};
 
@@ -26,7 +26,7 @@ use crate::{
 
 /// Time limit for the retries of an operation without a deadline.
 pub(super) const RETRY_FOR: Duration = Duration::from_secs(5);
-/// The interval at which a waiting operation checks whether its node still has the majority.
+/// The interval at which a waiting operation checks whether its node still reaches a majority of the cluster.
 const CHECK_MAJORITY_AFTER: Duration = Duration::from_secs(1);
 
 /// The options of a write to one row.
@@ -109,6 +109,7 @@ async fn execute(
     let time = if deadline_ms > 0 { Duration::from_millis(deadline_ms.into()) } else { RETRY_FOR };
     let mut budget = RetryBudget::until(start_us + time.as_micros() as u64);
 
+    // This is the only write of its request, so its index and its occurrence are both 0.
     let keyed = idempotency_key.and_then(|of| of.identify(map, key, &verb, 0, |_| 0));
     let answer = SingleAnswer::new(map, key, &verb, keyed.is_some());
     let safety = answer.safety;
@@ -288,8 +289,8 @@ impl<'a> SingleAnswer<'a> {
         }
     }
 
-    /// `overloaded` promises that nothing was done, so it cannot be the answer once an attempt may have taken
-    /// effect.
+    /// Remembers whether an attempt may have taken effect. From then on `overloaded` becomes `unavailable`,
+    /// because it would promise the client that nothing was done.
     #[cold]
     #[inline(never)]
     fn track_doubt(&mut self, failure: Failure) -> Failure {

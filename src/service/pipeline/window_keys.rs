@@ -1,12 +1,13 @@
 //! Window keys on the wire (protocol rule 93).
 //!
-//! A window key names the state of one entity's rolling features: it has a section of the map and a hash of
-//! the entity. A client gets the keys of its rows, and gives the rows that share one a rank, so that they are
-//! counted in order.
+//! Rolling features are aggregates over the earlier events of an *entity*, such as a card. A map has a
+//! *section* for each kind of entity, which a column or an expression names. A window key identifies the
+//! state of one entity's features, by its section and a hash of the entity. A client gets the keys of its
+//! rows, and gives the rows that share one a *rank*, so that they are counted in order.
 //!
-//! The hash of an entity would let a client without `read` test guesses at a withheld expression. So in a
-//! section with an expression, a message authentication code (MAC) replaces it. Equal entities keep equal
-//! keys, by which a client ranks its rows.
+//! A client without the permission `read` may not see the expressions, but a plain hash would let it test
+//! guesses at them. So in a section with an expression, a message authentication code (MAC) replaces the
+//! hash. Equal entities still have equal keys, which is all that a client needs to rank its rows.
 
 use std::cell::LazyCell;
 
@@ -15,7 +16,7 @@ use embergrid_core::partition::MapView;
 use embergrid_node::runtime::Grid;
 use embergrid_types::{BatchRank, Key, Result, WindowKey};
 
-/// A window key as clients and puts have it; none if the map has no such section.
+/// Converts a window key to the form that clients see and send; `None` if the map has no such section.
 pub(super) fn to_wire(grid: &Grid, map: &MapView, window: WindowKey) -> Option<WindowKey> {
     if !has_expression(map, window.section)? {
         return Some(window);
@@ -27,9 +28,11 @@ pub(super) fn to_wire(grid: &Grid, map: &MapView, window: WindowKey) -> Option<W
     Some(WindowKey { entity: u64::from_le_bytes(*mac.finalize().as_bytes().first_chunk()?), ..window })
 }
 
-/// The ranks of a put, at most as many as a row can take. More would let any client fill the reorder buffers.
-/// A MAC is looked up among the row's entities. A plain hash is spared that work: the partition skips a rank
-/// that is not the row's.
+/// Decodes the ranks of a put, and keeps at most as many as a row can take. More would let any client fill
+/// the buffers in which partitions reorder writes.
+///
+/// A MAC is converted back by comparing it with those of the row's own entities. A plain hash needs no such
+/// check, because the partition skips a rank that is not the row's.
 pub(super) fn ranks_of(grid: &Grid, map: &MapView, key: &Key, put: &v1::PutOp) -> Result<Vec<BatchRank>> {
     let is_live = !matches!(put.mode(), v1::PutMode::DryRun | v1::PutMode::History);
     let most = if is_live { 2 * map.ordered_sections().count() } else { 0 };
@@ -48,8 +51,8 @@ pub(super) fn ranks_of(grid: &Grid, map: &MapView, key: &Key, put: &v1::PutOp) -
     Ok(put.checked_ranks()?.into_iter().filter_map(from_wire).take(most).collect())
 }
 
-/// Whether the `entity` or the `read_by` of a section is more than a column; none if the map has no such
-/// section.
+/// Whether a section names its entities (`entity` or `read_by`) by an expression, and not by plain columns;
+/// `None` if the map has no such section.
 fn has_expression(map: &MapView, number: u8) -> Option<bool> {
     Some(map.ordered_sections().find(|section| section.number == number)?.plain_columns().contains(&None))
 }

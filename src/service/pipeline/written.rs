@@ -76,6 +76,8 @@ impl ReplyEncoder {
         self.out.shrink_to(MAX_KEPT_BYTES);
     }
 
+    /// Writes one message for each model that has scored the row. The record's lineage lists them, each by
+    /// its binding, which ties the model to the map.
     fn scores(&mut self, map: &MapView, record: &Record, row: RowRef<'_>) {
         for from in record.lineage() {
             self.nested(field::WRITTEN_SCORES, |this| {
@@ -113,6 +115,7 @@ impl ReplyEncoder {
         });
     }
 
+    /// Writes the decisions, the outcomes that the map's rules have given the row.
     fn decisions(&mut self, map: &MapView, row: RowRef<'_>) {
         for decider in &map.deciders {
             for (column, text) in
@@ -174,8 +177,8 @@ impl ReplyEncoder {
         }
     }
 
-    /// Writes a varint field. Each byte is held back for one round, so that the usual case, a key and a
-    /// number below 128, is a single write.
+    /// Writes a varint field. The loop pushes the byte of the previous round, starting with the field's key.
+    /// So the usual case, a number below 128, is a single write of two bytes.
     #[inline(always)]
     fn number(&mut self, field: u8, mut number: u64) {
         let mut byte = short_key(field, WireType::Varint);

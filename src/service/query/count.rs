@@ -37,7 +37,8 @@ impl Service {
         }
     }
 
-    /// The number of rows of a map that have no score of one of its bindings; 0 if that has no model.
+    /// The number of rows of a map that have no score of one of its bindings, each of which ties a model or
+    /// rules to the map. It is 0 for a binding without a model.
     pub async fn count_unscored(&self, caller: &Caller, map: &Map, binding: &str) -> Result<u64> {
         caller.check("Grid/Size", Action::Read(&map.name))?;
 
@@ -147,10 +148,12 @@ impl Scanner for Count {
     }
 
     fn add(&self, rows: &mut u64, record: &Record, steps: &StepBudget) -> Result<PageSize> {
+        // A record's lineage lists the bindings that have scored it, or whose model has refused it.
         let has_score = |binding| record.lineage().any(|from| from.binding == binding && !from.is_refused());
         if self.filter.matches(record, steps)? && !self.without_score.is_some_and(has_score) {
             *rows += 1;
         }
+        // A count does not grow, so its page is never full.
         Ok(PageSize::default())
     }
 }

@@ -1,4 +1,5 @@
-//! A cache of the cursors of partly read partitions, so that the next page need not sort the partition again.
+//! A cache of the cursors of partly read partitions. A query reads a partition page by page in the order of
+//! its keys, and without a cursor it would have to sort the partition again for each page.
 //!
 //! A cursor holds the rows of a partition that a scan has yet to read. It may be evicted at any time, since a
 //! request for a page also carries the last key that was read.

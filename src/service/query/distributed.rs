@@ -33,8 +33,8 @@ use crate::{
 
 /// The memory of a query without pages: its tasks, its positions and a usual plan.
 const BASE_BYTES: usize = 32 << 10;
-/// The pages of a query beside those being read: one waits for the client, and one is merged or waits behind
-/// it.
+/// The number of pages that a query holds in addition to those being read: one waits for the client, and one
+/// is being merged or waits behind the first.
 const WAITING_PAGES: usize = 2;
 
 /// The longest wait of a streaming query for memory. The budget evicts stalled clients in half this time.
@@ -55,6 +55,7 @@ pub(super) struct DistributedScan<S: Scanner> {
     request_bytes: usize,
     /// Whether rows have left for the client, which then cannot simply retry.
     is_streaming: bool,
+    /// Assigns the partitions to their primaries, and schedules the retries of those that have failed.
     fan_out: FanOut,
     /// The partitions that wait for the next request to their node. No list is empty.
     queued: BTreeMap<NodeId, Vec<PartitionId>>,
@@ -104,12 +105,13 @@ impl<S: Scanner> DistributedScan<S> {
             fan_out,
         };
 
-        // Each request to another node has a copy of the parameters, and so has its message.
+        // Each request to another node holds the parameters twice: in itself, and in its encoded message.
         let other_nodes = scan.queued.keys().filter(|node| **node != scan.grid.me()).count();
         scan.request_bytes = other_nodes * scan.max_reads() * 2 * S::compile_bytes(&scan.scan.spec);
         scan.reserve_pages(scan.page_bytes()).map(|()| scan)
     }
 
+    /// Grows the reservation to cover the plan, the requests, and `bytes` of pages.
     fn reserve_pages(&mut self, bytes: usize) -> Result<()> {
         let plan = BASE_BYTES + self.scan.scanner.plan_bytes(&self.scan.spec);
         self.scan_bytes = self.scan_bytes.max(plan + self.request_bytes + bytes);
@@ -211,7 +213,7 @@ impl<S: Scanner> DistributedScan<S> {
             self.discard(read.map_err(|error| task_error("failed to read a page", &error))?);
         }
 
-        // Waiting queries would otherwise hold the memory that each other needs.
+        // Release the memory first. Otherwise waiting queries could each hold what the others need.
         self.memory.clear();
         self.fan_out.reset_retries();
 
@@ -250,6 +252,7 @@ impl<S: Scanner> DistributedScan<S> {
         }
 
         let pages = (self.reads.len() + starting.len()).max(1);
+        // A blocking scan, such as one that groups or sorts, returns nothing until all pages are merged.
         let is_blocking = self.scan.scanner.is_blocking();
         let bytes =
             if is_blocking { self.open.blocking_page_bytes(pages) } else { self.page_bytes() / pages };
@@ -323,7 +326,8 @@ impl<S: Scanner> DistributedScan<S> {
         }
 
         let unfinished = match (partitions.get(finished..), next) {
-            // A failure counts only on a page without progress, after which the client cannot pause.
+            // If the page has made progress, a failure is ignored and the rest is simply queued again. The
+            // client may pause after such a page, which would use up the time for retries.
             (Some(rest), None | Some(Stop::Failed(_))) if finished > 0 => rest,
             (Some(rest @ [partition, ..]), Some(Stop::Full(position))) => {
                 self.positions.insert(*partition, position);

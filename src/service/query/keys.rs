@@ -18,7 +18,7 @@ use crate::{
 const MAX_WAIT: Duration = Duration::from_secs(10);
 
 impl Service {
-    /// Scans the map, and offers every key to the lookup.
+    /// Scans the map, and offers every key to `lookup`, which holds the keys that are searched for.
     ///
     /// # Errors
     /// `overloaded` if it has waited too long for other key scans.

@@ -1,4 +1,5 @@
-//! The lookups of a statement: rows whose columns become its parameters.
+//! The lookups of a SQL statement: rows that are read by their keys before it runs, and whose columns become
+//! its parameters.
 //!
 //! The primary of a row copies only the columns that the statement uses, and no more bytes than the statement
 //! has reserved. If the values are longer, it answers with their size. The statement then reserves that much,
@@ -26,8 +27,8 @@ const MAX_LOOKUPS: usize = 16;
 /// The bytes of values that the first request for a row allows. That is enough for an embedding of 1,536
 /// floats.
 const SHORT_VALUES_BYTES: usize = 8 << 10;
-/// A value exists twice: in a message and as a parameter, and later as a parameter and as a constant of the
-/// plan.
+/// The number of copies of a value in memory: first in a message and as a parameter, and later as a parameter
+/// and as a constant of the plan.
 const COPIES: usize = 2;
 /// The name under which the value of a map without columns is looked up.
 const PLAIN_VALUE: &str = "this";
@@ -148,8 +149,8 @@ impl Service {
         }
         parameters.check().map_err(|error| error.hint("use fewer or shorter columns of the lookups"))?;
 
-        // A statement with a misspelt placeholder does not compile. Its error suggests a name, which may be
-        // an unused one.
+        // A placeholder without a value makes the compilation fail. Add the unused names, so that its error
+        // can suggest one of them for a misspelling.
         if used.iter().any(|name| parameters.get(name).is_none()) {
             for name in unused {
                 parameters.insert(name, Parameter::Null);

@@ -48,6 +48,7 @@ pub(super) async fn start(
     map: &MapView,
     scan: CompiledScan<SelectScanner>,
 ) -> Result<(Bytes, BoxStream<'static, Result<Bytes>>)> {
+    // "Lookup" here means a point read: the rows are found by their keys or by an index.
     let is_lookup = scan.access.is_lookup(&map.map);
     let mut merge = Merge::new(service, caller, scan)?;
     let mut first = BytesMut::new();
@@ -78,6 +79,7 @@ struct Merge {
     is_scanned: bool,
     /// `None` while another thread has it.
     merger: Option<Merger>,
+    /// The limit on the time of models; `None` if the statement runs none.
     limit: Option<RankingLimit>,
 }
 
@@ -92,7 +94,8 @@ impl Merge {
         })
     }
 
-    /// Collects rows up to about one page, while little is merged. Returns whether they are the whole result.
+    /// Collects rows until they, or the merger's state, fill about one page. Returns whether they are the
+    /// whole result.
     async fn fill(&mut self, rows: &mut BytesMut) -> Result<bool> {
         while rows.len() < self.scan.page_bytes() && self.merger()?.bytes() <= self.scan.page_bytes() {
             let Some(batch) = self.next().await? else { return Ok(true) };
@@ -165,8 +168,8 @@ impl Merge {
         batch
     }
 
-    /// Frees the merger, which takes long with millions of groups. An error waits for it, so that the
-    /// client's next query finds the memory.
+    /// Frees the merger, which takes long with millions of groups. The client gets an error only after this,
+    /// so that the memory is available for its next query.
     async fn free(&mut self) -> Result<()> {
         let Some(large) = self.merger.take_if(|merger| merger.bytes() > INLINE_BYTES) else { return Ok(()) };
         spawn_blocking(move || drop(large))

@@ -73,8 +73,8 @@ pub(crate) struct Scans {
     statements: StatementCache,
 }
 
-/// The bytes to aim at for all pages of a node, and again for all its cursors. Both together fit even when
-/// the node's memory is full.
+/// The bytes to aim at for all pages of a node, and again for all its cursors. Each is a quarter of the
+/// memory that queries are guaranteed, so both fit even when the node's memory is full.
 fn allowance(grid: &Grid) -> usize {
     grid.budget().floor(MemoryOwner::Queries) / 4
 }
@@ -112,8 +112,8 @@ impl Service {
         self.stream_rows(caller, "Grid/Query", query)
     }
 
-    /// Like [`query`](Self::query), for a client that removes the rows by their keys. The audit log has no
-    /// other trace of that.
+    /// Like [`query`](Self::query), for a client that then removes the rows by their keys. It is audited as a
+    /// removal, because removals by key leave no record of their own.
     pub async fn query_for_removal(
         &self,
         caller: &Caller,

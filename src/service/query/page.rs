@@ -1,8 +1,9 @@
 //! Reads pages from the partitions that this node leads, for local and remote queries.
 //!
 //! A request lists *splits*: partitions, each with the position from which to go on. Their rows are offered
-//! to the query's [`Scanner`] until the page is full, and the answer says how far the page got. A point read
-//! begins on the caller's thread; a scan runs on a blocking thread, in time slices.
+//! to the query's [`Scanner`] until the page is full, and the answer says how far the page got. A point read,
+//! which finds its rows by key, begins on the caller's thread; a scan runs on a blocking thread, in time
+//! slices. Work is counted in *steps* of about a nanosecond.
 
 use std::{
     mem,
@@ -32,7 +33,7 @@ use crate::flow_control::offload::{offload_with, permit_per_core};
 /// The most time slices for one page. Only between pages does a query make way for others, or notice that its
 /// client has gone.
 const SLICES_PER_PAGE: usize = 10;
-/// The cost of opening a cursor, in steps: once, and for each row.
+/// The cost of opening a cursor, in steps. It is charged once for the cursor, and again for each of its rows.
 const OPEN_STEPS: u64 = 100;
 /// The steps that a point read takes on the caller's thread. Some hundred rows are not worth a thread switch.
 pub(super) const INLINE_STEPS: u64 = 250_000;
@@ -53,7 +54,7 @@ pub(super) struct Split {
 pub(super) struct Resume {
     /// The last row that was read.
     after: Key,
-    /// The rest of the partition, if the node still has it.
+    /// The cached cursor with the rest of the partition. The node may have evicted it.
     cursor: Option<CursorId>,
 }
 

@@ -1,5 +1,6 @@
-//! Prepares a `SELECT` at the node that was asked: reads its lookups, resolves its models, and runs those
-//! that read no column.
+//! Prepares a `SELECT` at the node that the client has asked. It reads the statement's *lookups*, rows whose
+//! columns become parameters. It also resolves the models that `predict` calls, and runs those that read no
+//! column.
 //!
 //! Compilation is staged. When the compiler meets a `predict` that reads no column, it stops and asks for the
 //! result. The model is run once, and the statement is compiled again with that value among its arguments.
@@ -45,6 +46,8 @@ struct Compilation {
 }
 
 impl Compilation {
+    /// Compiles the statement. If that needs the result of a model first, returns the predictor to run, and
+    /// this compilation for the next stage.
     fn next_stage(mut self: Box<Self>) -> Result<Staged<PreparedSelect, (Predictor, Box<Self>)>> {
         let models = RefCell::new(Vec::<PinnedModel>::new());
         let map = self.map.as_deref();

@@ -1,9 +1,10 @@
 //! Limits the time for which a query runs models before its client gets the first row.
 //!
-//! A query that sorts or groups must score all its rows before it returns any; another query, those that
-//! `OFFSET` skips. Once the models have run for [`TRIAL_US`], a second scan counts the candidates, the rows
-//! that are to be scored. Their number and the time per row so far give the whole cost, so a query that is
-//! too expensive fails early. A short query ends before that count, and pays nothing for the limit.
+//! A query that sorts or groups must score all its rows before it returns any. Any other query must first
+//! score the rows that `OFFSET` skips. Once the models have run for [`TRIAL_US`], a second scan counts the
+//! candidates, the rows that are to be scored. Their number and the time per row so far give the whole cost,
+//! so a query that is too expensive fails early. A short query ends before that count, and pays nothing for
+//! the limit.
 
 use std::sync::Arc;
 
@@ -24,6 +25,7 @@ const MAX_US: u64 = 30_000_000;
 /// The time of models after which the cost of a row is known well enough.
 const TRIAL_US: u64 = 500_000;
 
+/// Tracks the time that one query has spent in models.
 pub(super) struct RankingLimit {
     service: Service,
     caller: Caller,
@@ -71,6 +73,7 @@ impl RankingLimit {
     }
 }
 
+/// Extrapolates the work so far to all `candidates`, and fails if that exceeds [`MAX_US`].
 fn check(done: ModelWork, candidates: u64) -> Result<()> {
     let row_us = done.elapsed_us as f64 / done.rows.max(1) as f64;
     let total_us = row_us * candidates.max(done.rows) as f64;

@@ -1,4 +1,5 @@
-//! A running query as others see it: its description, its progress, and its cancellation.
+//! A running query as operators and the slow query log see it: its description, its progress, and its
+//! cancellation.
 
 use std::{
     fmt,
@@ -48,7 +49,7 @@ pub(super) struct Subject {
     pub(super) user: Option<Arc<User>>,
     pub(super) map: String,
     pub(super) kind: QueryKind,
-    /// The SQL with its literals. Masking is left to the few queries that are listed or logged.
+    /// The SQL with its literals. They are masked only when the query is listed or logged, which few are.
     pub(super) text: String,
     pub(super) partitions: u32,
 }

@@ -132,7 +132,8 @@ impl Service {
             is_cut_short |= part.is_cut_short;
         }
 
-        // A node that is down is not missed once others have taken over its partitions, with their logs.
+        // Warn only if partitions are missing. A node that is down does not matter once others have taken
+        // over its partitions, with their logs.
         let total = usize::from(self.grid.partition_count());
         if served < total {
             sample
@@ -183,6 +184,7 @@ impl SampleOptions<'_> {
 /// Takes this node's part of a sample. The inner error is the caller's, and the outer one this node's.
 async fn take(grid: Grid, request: TakeSample) -> Result<Result<NodeSample>> {
     grid.adopt(request.catalog).await?;
+    // The permit is held until the blocking work ends.
     let permit = SAMPLES.acquire().await;
     let recent = grid.recent_writes(request.map, request.since).await;
     always_offload(move || {
@@ -198,6 +200,7 @@ fn select(grid: &Grid, request: &TakeSample, recent: Vec<RecentWrites>) -> Resul
     let filter = RowFilter::compile_at(&map.map, request.condition.as_deref(), request.now)?;
 
     let since = recent.iter().map(|writes| writes.since).max().unwrap_or(request.since);
+    // Count only the partitions that this node can still read.
     let partitions =
         recent.iter().filter(|one| grid.query_table(request.map, one.partition, |_| ()).is_ok()).count();
     let ranked = ranked(recent);
@@ -244,8 +247,8 @@ fn rank(record: &Record) -> u64 {
     xxhash_rust::xxh3::xxh3_64_with_seed(record.key(), record.row_version().0)
 }
 
-/// The row of a write, unless it has been removed or written again. The read does not count for `max_idle` or
-/// for eviction.
+/// The present row of a write, unless it has been removed or written again. This read does not count as a use
+/// of the row, so it delays neither its idle expiry nor its eviction.
 fn current_row(grid: &Grid, map: MapId, partition: PartitionId, written: &Record) -> Option<Record> {
     let found = grid.query_table(map, partition, |table| table.find(written.key())).ok()??;
     (found.row_version() == written.row_version()).then_some(found)

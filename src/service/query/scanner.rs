@@ -39,7 +39,8 @@ pub(super) trait Scanner: Sized + Send + Sync + 'static {
     /// The SQL of the query.
     fn text(spec: &Self::Spec) -> &str;
 
-    /// The size of what [`compile`](Self::compile) reads beside the text, whose length is bounded.
+    /// The size of the spec without its text, such as its parameters. The text is left out because its length
+    /// is bounded.
     fn compile_bytes(_: &Self::Spec) -> usize {
         0
     }
@@ -57,7 +58,8 @@ pub(super) trait Scanner: Sized + Send + Sync + 'static {
         false
     }
 
-    /// Offers a row to a page, and returns the page's new size.
+    /// Offers a row to a page, and returns the page's new size. The work is charged to `steps`, the row's
+    /// limit on computation.
     fn add(&self, page: &mut Self::Page, record: &Record, steps: &StepBudget) -> Result<PageSize>;
 
     /// Completes a page that has been offered its last row.

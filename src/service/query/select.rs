@@ -31,8 +31,8 @@ use super::{
 /// The time for which the rows of one page should keep a model busy, in microseconds. A run cannot be
 /// preempted.
 const RUN_US: u64 = 20_000;
-/// The size at which a page of scored rows is truncated, so that it fits one message. The other rows are
-/// scored again.
+/// The size at which a page of scored rows is truncated, so that it fits one message. The rows that are cut
+/// off are read and scored again for the next page.
 const MAX_SCORED_PAGE_BYTES: usize = 1 << 20;
 
 /// The description from which every node compiles the same plan.
@@ -153,6 +153,7 @@ impl Scanner for SelectScanner {
             page.candidates.push(record.clone());
         }
         Ok(PageSize {
+            // With groups or sorting, all rows must be read, so they do not count towards the query's limit.
             rows: if self.plan.is_blocking() { 0 } else { page.candidates.len() as u64 },
             bytes: page.candidate_bytes,
         })
@@ -163,6 +164,7 @@ impl Scanner for SelectScanner {
             return Ok(Finished { page, truncated_after: None });
         }
 
+        // Fail if a model version of the query has been removed meanwhile.
         let catalog = grid.catalog();
         for model in &self.models {
             model.find(&catalog)?;
@@ -212,7 +214,7 @@ impl ScoredRows {
         self.rest.is_empty() || self.partial.bytes() >= MAX_SCORED_PAGE_BYTES
     }
 
-    /// Adds rows for about `steps`. Returns whether it is done.
+    /// Adds rows for about `steps` units of work. Returns whether it is done.
     fn work(&mut self, steps: u64) -> Result<bool> {
         let time_slice = StepBudget::new(steps);
         while !time_slice.is_exhausted()

@@ -1,5 +1,6 @@
-//! The [`Scanner`] that returns the stored rows that satisfy a condition: whole, with their versions and
-//! lineage, or only their keys. The primaries encode the rows as the client gets them.
+//! The [`Scanner`] for queries that return the stored rows that satisfy a condition: whole, with their
+//! versions and the provenance of their scores, or only their keys. It runs at the primary of each partition,
+//! which encodes the rows as the client gets them.
 
 use std::sync::Arc;
 
@@ -18,7 +19,7 @@ use super::{
 };
 use crate::encoding::rows::{self, stored};
 
-/// The cost of encoding one byte of a selected row, in steps.
+/// The cost of encoding one byte of a selected row, in steps (units of work of about a nanosecond).
 const ENCODE_STEPS: u64 = 4;
 
 /// The form in which a query returns rows.

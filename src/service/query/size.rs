@@ -1,4 +1,5 @@
-//! The size of a map, from the counters of its primaries.
+//! The number of rows in a map. It needs no scan: the primary of each partition keeps a counter, and the node
+//! that was asked adds them up.
 
 use embergrid_net::Net;
 use embergrid_node::runtime::Grid;
@@ -10,6 +11,7 @@ use crate::{
     pipeline::no_map,
 };
 
+/// Asks a node for the number of a map's rows in each of the given partitions.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Size(MapId);
 

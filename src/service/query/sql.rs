@@ -101,11 +101,11 @@ impl Service {
         self.run_sql(caller, self.prepare_sql(caller, &statement, query).await?).await
     }
 
-    /// Like [`sql`](Self::sql), but `None` unless the statement reads its rows by their keys or by an index,
-    /// or reads none. Then it has scanned nothing.
+    /// Like [`sql`](Self::sql), but only for a statement that reads its rows by their keys or by an index, or
+    /// reads none. For any other it returns `None`, without having scanned anything.
     pub async fn sql_if_short(&self, caller: &Caller, query: SqlQuery) -> Result<Option<SqlResult>> {
         let statement = self.parse_sql(caller, &query)?;
-        // Known before the lookups and the models have run.
+        // An obvious full scan is declined at once, before its lookups are read and its models are run.
         if matches!(&*statement, Statement::Select(select) if select.is_full_scan()) {
             return Ok(None);
         }
@@ -137,7 +137,8 @@ impl Service {
                 let models = select.models();
                 let batches = match *select {
                     PreparedSelect::Constant(plan, _) => {
-                        // A short statement can select a long column of a lookup.
+                        // The answer is checked against the memory budget, because a short statement can
+                        // select a long column of a lookup.
                         let (row, rest) = whole(Merger::without_map(plan)?);
                         self.check_answer(caller, row.len())?;
                         (row, rest)

@@ -1,4 +1,5 @@
-//! Statements and their results as protobuf, for the call `Sql` and for sessions.
+//! Converts SQL statements from protobuf, and their results to it. Both the gRPC call `Sql` and the sessions
+//! of SDKs use these messages.
 
 use bytes::Bytes;
 use embergrid_base::row::Column;

@@ -1,4 +1,5 @@
-//! A cache of parsed statements. With parameters, a service sends the same few texts over and over.
+//! A cache of parsed SQL statements. An application that passes its values as parameters sends the same few
+//! texts over and over.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -8,7 +9,8 @@ use parking_lot::Mutex;
 
 /// The most memory of one generation, by [`compiled_bytes`].
 const GENERATION_BYTES: usize = 2 << 20;
-/// A longer text has its values in it, and is unlikely to come again.
+/// The longest text that is cached. A longer one probably has its values in it, and is unlikely to come
+/// again.
 const MAX_TEXT_BYTES: usize = 4 << 10;
 
 /// The statements that a node has parsed lately.

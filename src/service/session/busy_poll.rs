@@ -1,8 +1,8 @@
 //! Adaptive busy polling: after a reply, the thread polls its sockets for a moment instead of going to sleep.
 //!
-//! For a near client that waits for each reply, waking the thread is a large part of the round trip. Polling
-//! costs CPU time, so a session polls only while its frames do arrive within the limit. Other tasks of the
-//! thread run meanwhile.
+//! For a nearby client that waits for each reply, waking the thread is a large part of the round trip.
+//! Polling costs CPU time, so a session, the stream of one SDK client, polls only while its messages
+//! (*frames*) do arrive within the time limit. Other tasks of the thread run meanwhile.
 
 use embergrid_node::runtime::Clock;
 use tokio::task::{JoinHandle, yield_now};
@@ -71,6 +71,8 @@ async fn stay_awake(clock: Clock, until_us: u64) {
 struct WaitPredictor {
     /// Short waits in a row.
     streak: u32,
+    /// The streak from which the session polls. It doubles after polling in vain, and falls by one after a
+    /// success.
     required: u32,
 }
 

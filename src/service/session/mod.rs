@@ -1,4 +1,5 @@
-//! An SDK session: an incoming stream of operation frames, and an outgoing stream of reply frames.
+//! An SDK session: an incoming stream of operation frames, and an outgoing stream of reply frames. A *frame*
+//! is one message, with any number of operations or replies.
 //!
 //! This module handles only framing and the stream's lifecycle; a [`Pipeline`] executes the operations, and
 //! [`Statements`] the short SQL statements. Everything but the statements runs in the task that writes the
@@ -320,8 +321,9 @@ impl Session {
         !self.ops.is_empty() || self.pipeline.has_backlog()
     }
 
-    /// The congested queue for which this session's writes may have to wait, and the length by which they are
-    /// judged.
+    /// The congested queue for which this session's writes may have to wait, and the length by which the
+    /// throttle decides whether they are a bulk write. That is the number of operations in flight if they are
+    /// many, or else the frame's length if other clients use the node too.
     fn congested(&self) -> Option<(Queue, usize)> {
         let len = match in_flight_len(self.pipeline.under_way()) {
             Some(many) => many,
@@ -346,7 +348,7 @@ impl Session {
             self.awaited_permit = None;
         }
         let mut congested = if permit.is_none() { self.congested() } else { None };
-        // An empty batch still answers the reads that are queued.
+        // A throttled session executes an empty batch, which still answers the reads that are queued.
         let max_work =
             if self.awaited_permit.is_some() { 0 } else { self.slices.batch_work(self.grid.slack()) };
 

@@ -1,9 +1,10 @@
-//! The order in which a session executes the operations of a frame.
+//! The order in which a session, the stream of an SDK, executes the operations of one of its messages (a
+//! *frame*).
 //!
-//! A frame of many operations takes several [time slices](crate::flow_control::time_slice). Cut in the
-//! client's order, each slice would bring an operation or two to most partitions, which would then be loaded
-//! into the cache, and send a frame to their backups, again in every slice. So such a frame is sorted by
-//! partition. The writes to one partition, and so to one key or entity, keep their order.
+//! A frame of many operations takes several [time slices](crate::flow_control::time_slice). In the client's
+//! order, each slice would bring an operation or two to most partitions. Every slice would then load these
+//! partitions into the CPU cache again, and make each send a message to its backups. So such a frame is
+//! sorted by partition. The writes to one partition, and so to one key or entity, keep their order.
 
 use std::cmp::Reverse;
 
@@ -22,7 +23,8 @@ pub(super) struct OperationQueue {
     elements: Elements,
     /// `None` if the frame is executed in its own order.
     order: Option<PartitionOrder>,
-    /// The rank and the position of each operation that has been taken from `elements`. The next one is last.
+    /// The sort key (from its partition) and the position of each operation that has been taken from
+    /// `elements`. The next one to execute is last.
     window: Vec<Reverse<(u16, usize)>>,
     /// The position of the operation that was taken last.
     last: usize,
@@ -32,8 +34,9 @@ pub(super) struct OperationQueue {
 #[derive(Debug)]
 pub(super) struct PartitionOrder {
     partition_count: u16,
-    /// The maps with context. Their writes read what earlier ones have left in other partitions, and are too
-    /// late for that if newer events overtake them, so a window with one of these is not sorted.
+    /// The maps with *context*: their writes read what earlier ones have left in other partitions. If newer
+    /// events overtook such a write, it would be too late for that read. So a window with one of these is not
+    /// sorted.
     unsorted_maps: Vec<MapId>,
 }
 

@@ -1,4 +1,5 @@
-//! The short SQL statements of a session.
+//! The short SQL statements of a session, the long-lived stream of an SDK. Running them there saves opening a
+//! call for each.
 //!
 //! A session answers a statement with its whole result, or declines it: the client then opens a stream for
 //! it. Each statement is a task, so that it neither holds up the session's operations nor waits for a client
@@ -123,6 +124,7 @@ fn start(
 ) -> std::result::Result<Option<v1::Reply>, DecodeError> {
     let tag = element.tag()?;
     let bytes = element.bytes().len();
+    // `Ok(None)` declines the statement.
     if bytes > MAX_STATEMENT_BYTES + ENVELOPE_BYTES {
         return Ok(Some(runner.reply(tag, Ok(None))));
     }
@@ -177,6 +179,7 @@ impl Runner {
             reply
         };
 
+        // `collect` has reserved the values, so only the rest of the reply is added.
         memory.take(reply.encoded_len() - reply.values.len() + size_of_val(reply.columns.as_slice()))?;
         Ok(Some(reply))
     }

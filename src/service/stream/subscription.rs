@@ -1,4 +1,5 @@
-//! Subscriptions: the changes of a map as a stream.
+//! Subscriptions: the changes of a map as a stream. A subscriber can resume from a *token*, its position in
+//! every partition.
 //!
 //! The grid merges the changes of all partitions into [`Notice`]s. This file adds what every protocol needs
 //! around them: the check of the grant, the memory reservation, the audit record and the metrics.
@@ -107,7 +108,8 @@ impl Feed {
         match &notice {
             Notice::Events { events, .. } => self.events.add(events.len() as u64),
             Notice::Overrun { .. } => self.overruns.add(1),
-            // Another node may well be able to read the partition.
+            // If this node is cut off, the stream ends, because another node may be able to read the
+            // partition.
             Notice::Unavailable { .. } => self.service.grid.check_not_cut_off()?,
             Notice::SnapshotEnd | Notice::Bookmark => {}
         }
@@ -124,7 +126,8 @@ impl Feed {
                 return Ok(notice);
             }
 
-            // The subscriber's token must advance, or it falls out of the retained log.
+            // All events were dropped. Outside of a snapshot, send a bookmark, which only advances the
+            // subscriber's token. Otherwise that would fall out of the retained log.
             if self.subscription.in_snapshot().next().is_none() {
                 return Ok(Notice::Bookmark);
             }
@@ -132,9 +135,9 @@ impl Feed {
     }
 }
 
-/// The memory of a subscription on all nodes together, which the subscriber's node reserves alone. That
-/// memory spreads evenly over the nodes, so each stays within its share if each reserves the whole for its
-/// own subscribers. A node that refused another node's subscriber could only make it wait.
+/// The memory of a subscription on all nodes together. The subscriber's node reserves all of it, and the
+/// others nothing, because they could only make a subscriber that they refuse wait. The memory spreads evenly
+/// over the nodes, so each still stays within its share.
 fn footprint(Service { grid, .. }: &Service, condition: Option<&str>) -> usize {
     let on_each_node = NODE_BYTES + condition.map_or(0, compiled_bytes);
     grid.catalog().members().count() * on_each_node + usize::from(grid.partition_count()) * PARTITION_BYTES

@@ -12,8 +12,8 @@ use tokio::sync::watch;
 use crate::{access::Caller, service::Service, stream};
 
 impl Service {
-    /// Streams the topology until the caller's streams have to end. A slow reader gets the latest topology,
-    /// not every change.
+    /// Streams the topology until the caller's token is revoked or the node shuts down. A slow reader gets
+    /// the latest topology, not every change.
     pub fn watch_topology(&self, caller: &Caller) -> Result<BoxStream<'static, Result<v1::Topology>>> {
         caller.check("Grid/WatchTopology", Action::Connect)?;
         let published = Published { catalog: self.grid.follow(), last: v1::Topology::default() };

@@ -1,4 +1,6 @@
-//! Parameters: the values of the placeholders `:name` in SQL.
+//! Parameters: the values of the placeholders `:name` in SQL. Clients send them beside the text, so values
+//! need no quoting and cannot inject SQL. This file has their types and limits, and `form.rs` their
+//! serialized forms.
 
 mod form;
 
@@ -20,7 +22,8 @@ pub const MAX_PARAMETER_BYTES: usize = MAX_ROW_BYTES;
 pub enum Parameter {
     /// `NULL`.
     Null,
-    /// A null of a known type, from the column of a lookup. The width of a null vector matters to a model.
+    /// A null of a known type, as copied from a column of another map. The type is kept because a model needs
+    /// the width of a vector even if it is null.
     NullOf(Kind),
     /// True or false.
     Bool(bool),
@@ -138,6 +141,7 @@ impl Parameters {
         Ok(())
     }
 
+    /// The number of values. Each element of a list counts, and an empty list counts as one.
     fn values(&self) -> usize {
         self.0.values().map(|value| value.elements().len().max(1)).sum()
     }

@@ -23,6 +23,7 @@ impl<'s> Cell<'_, 's> {
     }
 }
 
+/// The error for a value whose shape the column cannot hold, such as a struct.
 fn no_scalar(cell: &Cell<'_, '_>) -> Refusal {
     Refusal(Error::invalid(match cell.column() {
         Some(column) => format!("the column `{}` is {}, not a nested value", column.name, column.kind),
@@ -171,6 +172,7 @@ pub(super) struct Elements<'b, 's> {
 impl Elements<'_, '_> {
     fn push<T: Serialize + ?Sized>(&mut self, value: &T) -> Done {
         let Some(column) = self.cell.column() else { return Err(no_scalar(&self.cell)) };
+        // The index of this element in a vector of `f32`, for errors.
         let at = self.bytes.len() / 4;
 
         let element = match (column.kind, Leaf::of(value)?) {

@@ -15,7 +15,7 @@ pub(super) enum Leaf {
 }
 
 impl Leaf {
-    /// The leaf that `value` is.
+    /// Captures `value`; fails unless it is a text, a number or a bool.
     pub(super) fn of<T: Serialize + ?Sized>(value: &T) -> Done<Leaf> {
         value.serialize(Plain)
     }

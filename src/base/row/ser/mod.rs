@@ -1,7 +1,8 @@
 //! A serde serializer that packs the caller's struct or map as a row. [`Fields`] matches its fields to
 //! columns by name, and [`Cell`] sets the value of each.
 
-/// Refuses the listed methods of a serializer with one message.
+/// Implements the listed methods of a serializer so that each fails with the error that the function `$what`
+/// makes.
 macro_rules! refuse {
     ($what:expr; $($method:ident($($arg:ty),*) -> $ok:ty;)*) => {
         $(fn $method(self $(, _: $arg)*) -> Done<$ok> {

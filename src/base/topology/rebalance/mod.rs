@@ -2,9 +2,9 @@
 //!
 //! The plan first chooses the target nodes of each partition. Replicas stay where they are, provided that the
 //! partition spans as many zones as possible and the replica counts of nodes differ by at most one. It then
-//! chooses each primary among the in-sync replicas, again preferring the current one. The next step of each
-//! partition follows from both. The moves converge in whatever order they are done, if the plan is recomputed
-//! after each.
+//! chooses each primary among the in-sync replicas (those with every committed entry), again preferring the
+//! current one. The next step of each partition follows from both. The moves converge in whatever order they
+//! are done, if the plan is recomputed after each.
 
 mod targets;
 #[cfg(test)]
@@ -25,7 +25,7 @@ pub struct Holders {
     pub primary: NodeId,
     /// The nodes of the in-sync replicas, including the primary, in the order in which they joined.
     pub in_sync: Vec<NodeId>,
-    /// The nodes of the replicas that are being filled.
+    /// The nodes of the replicas that are still receiving their copy of the partition.
     pub learners: Vec<NodeId>,
     /// The node that the primary is handing its role to.
     pub successor: Option<NodeId>,
@@ -38,7 +38,7 @@ pub enum Move {
     Drop(NodeId),
     /// The primary hands its role to that node, which has a replica in sync.
     HandOver(NodeId),
-    /// A replica is to be filled at that node.
+    /// Add a replica on that node, by copying the partition to it.
     Add(NodeId),
 }
 
@@ -46,13 +46,14 @@ pub enum Move {
 /// has two more than another. Each partition gets `wanted` replicas, or one on each node if there are fewer
 /// nodes.
 ///
-/// Primaries on other nodes are handed over first. Partitions whose holders are unknown are skipped. So are
-/// those with a move in progress, whose result is already counted. No move reduces the in-sync replicas of a
-/// partition, unless it has more than wanted. Under-replicated partitions are left for others to fill.
+/// `held` has the nodes of each partition. Primaries on nodes outside `nodes` are handed over first.
+/// Partitions whose holders are unknown are skipped. So are those with a move in progress, whose result is
+/// already counted. No move reduces the in-sync replicas of a partition, unless it has more than wanted.
+/// Under-replicated partitions are left for others to fill.
 ///
-/// The nodes `without_capacity` keep their replicas, and get none that would have to be copied. The replicas
-/// of a partition end in different zones where possible, even if nodes of a small zone then hold more than
-/// others.
+/// The nodes `without_capacity` (short of memory or disk) keep their replicas, and get none that would have
+/// to be copied. The replicas of a partition end in different zones where possible, even if nodes of a small
+/// zone then hold more than others.
 pub fn rebalance(
     nodes: &BTreeSet<NodeId>,
     without_capacity: &BTreeSet<NodeId>,
@@ -103,6 +104,7 @@ fn next(
         return None;
     }
 
+    // A replica moves in two steps: it is added on its target node, and then the surplus one is dropped.
     let has_surplus = held.in_sync.len() > wanted;
     let is_surplus = |node: &&NodeId| !target.contains(node) && **node != held.primary;
     let step = if has_surplus || Mutant::DropsBeforeCopy.is_on() && held.in_sync.len() > 1 {
@@ -116,8 +118,8 @@ fn next(
     };
     let hand_over = (primary != held.primary).then_some(Move::HandOver(primary));
 
-    // Targets depend on the primaries, so a hand-over for the sake of a target comes last: it might only lead
-    // to the next one.
+    // The targets depend on where the primaries are, so a hand-over may change them and call for another
+    // hand-over. If the primary's node stays in the cluster, a replica that has to move therefore goes first.
     let is_step_first = nodes.contains(&held.primary) && (has_surplus || !target.contains(&held.primary));
     if is_step_first { step.or(hand_over) } else { hand_over.or(step) }
 }

@@ -22,6 +22,7 @@ pub(super) struct Targets<'a> {
     /// The nodes that get no more replicas.
     without_capacity: &'a BTreeSet<NodeId>,
     zones: &'a Zones,
+    /// By partition: the nodes that hold it now; `None` if they are unknown.
     held: &'a [Option<Holders>],
     /// By partition.
     pub(super) assigned: Vec<Vec<NodeId>>,
@@ -33,6 +34,7 @@ pub(super) struct Targets<'a> {
 }
 
 impl<'a> Targets<'a> {
+    /// Computes the targets, with `wanted` replicas for each partition.
     pub(super) fn of(
         nodes: &'a BTreeSet<NodeId>,
         without_capacity: &'a BTreeSet<NodeId>,
@@ -90,6 +92,7 @@ impl<'a> Targets<'a> {
         let most = self.loads.values().copied().max().unwrap_or_default();
         let mut spare = self.loads.iter().map(|(node, load)| (*node, most - load)).collect();
 
+        // Any replica may go instead whose zone has at least as many replicas of the partition.
         let choices = |(partition, node): &(usize, NodeId)| {
             let all: Vec<NodeId> = self.assigned[*partition].iter().copied().chain([*node]).collect();
             let neighbours = |of: &NodeId| self.zones.neighbours(*of, &all);
@@ -112,6 +115,8 @@ impl<'a> Targets<'a> {
     fn most_loaded(&self, partition: usize, share: usize) -> Option<NodeId> {
         let last = self.assigned[partition].last();
         let primary = self.primary(partition);
+        // In order of importance: the fullest zone, the greatest excess load, not the newest replica, not the
+        // primary, and the node that shares the most partitions with that primary.
         let rank = |node: &NodeId| {
             let excess = self.load(*node).saturating_sub(share);
             let neighbours = self.neighbours(partition, *node);
@@ -180,7 +185,8 @@ impl<'a> Targets<'a> {
         }
     }
 
-    /// A replica of a node that can move to one with at least two fewer, and the least loaded such node.
+    /// Finds a move that relieves `from`: a partition whose replica can go to a node with at least two
+    /// replicas fewer, and the least loaded such node.
     fn relief(&self, from: NodeId) -> Option<(usize, NodeId)> {
         let open = self.nodes.difference(self.without_capacity).copied();
         let mut takers: Vec<NodeId> = open.filter(|to| self.load(from) > self.load(*to) + 1).collect();
@@ -233,6 +239,7 @@ impl<'a> Targets<'a> {
 
     /// Compares the neighbours that a replica would have at `to` with those that it has at `from`.
     fn compare_zones(&self, partition: usize, from: NodeId, to: NodeId) -> Ordering {
+        // If both nodes are in one zone, the replica that moves is not its own neighbour.
         let after = self.neighbours(partition, to) - self.zones.neighbours(to, &[from]);
         after.cmp(&self.neighbours(partition, from))
     }
@@ -249,6 +256,7 @@ impl<'a> Targets<'a> {
             .unwrap_or_default()
     }
 
+    /// The node of a partition's primary, or of its successor during a hand-over.
     fn primary(&self, partition: usize) -> Option<NodeId> {
         self.held[partition].as_ref().map(|held| held.successor.unwrap_or(held.primary))
     }

@@ -1,13 +1,13 @@
-//! The history of each binding.
+//! The history of each binding, the resource that says which model and rules score the rows of a map.
 //!
 //! Every change of a binding's definition or of its model version makes a numbered *revision*. The log keeps
 //! old revisions for rollbacks, and to explain the stored rows that name them. Revisions outlive their
 //! binding, so that its map never has two revisions of one number. [`retention`] decides when they are
 //! forgotten.
 //!
-//! A revision belongs to its map: the limits hold for each map, and nothing that happens on another map
-//! removes it. Only the numbers continue over all maps that a name has had, because rollouts and shadows
-//! identify a revision by name and number.
+//! A binding's name may be used on several maps over time. A revision belongs to its map: the size limits
+//! hold for each map, and nothing that happens on another map removes it. Only the numbering continues across
+//! those maps, because rollouts identify a revision by the binding's name and its number alone.
 
 pub(crate) mod retention;
 
@@ -93,7 +93,7 @@ pub(crate) struct Event {
     pub(crate) rolled_back_by: Option<Actor>,
 }
 
-/// The initiator of a rollback: a user, or a guard of the rollout.
+/// The initiator of a rollback: a user, or a guard (an automatic check of a rollout).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Actor {
@@ -117,7 +117,7 @@ impl Revision {
         self.map
     }
 
-    /// The same revision for a map of another name.
+    /// A copy of the revision for a map that is restored under the name `map`.
     pub(crate) fn with_map_name(&self, map: &str) -> Revision {
         Revision { spec: BindingSpec { map: map.to_owned(), ..self.spec.clone() }, ..self.clone() }
     }

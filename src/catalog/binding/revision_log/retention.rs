@@ -1,11 +1,12 @@
-//! Retention of the revisions of bindings, by mark and sweep.
+//! Decides how long old revisions are kept. A *revision* is one numbered definition of a binding, which
+//! scores and decides the rows of a map.
 //!
 //! A stored row names the revisions that have scored and decided it, and can be explained only while the log
 //! has them. But every node holds the log in memory, so it must stay small.
 //!
 //! Recent revisions always stay. An older one is *surplus*: it stays until a scan of its map finds no row
-//! that names it. A log that is full of named revisions takes no new one, except by a rollback, or by a
-//! forced apply, which evicts the oldest.
+//! that names it, as in mark-and-sweep garbage collection. A log that is full of named revisions takes no new
+//! one, except by a rollback, or by a forced apply, which evicts the oldest.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,9 +26,10 @@ use crate::{
 /// A way in which a row names a revision, with the revision's number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum RevisionRef {
-    /// The lineage of a score.
+    /// A score records the binding and the revision that have computed it.
     Score(BindingId, u32),
-    /// The flag that says that reasons are owed. A job may have moved it to the score of another definition.
+    /// A score is flagged because its reasons, the features that explain it, are yet to be computed. This has
+    /// no binding id, because a job may have moved the flag to the score of another definition.
     OwedReasons(u32),
     /// The rule or the reasons in the column of this index.
     Column(usize, u32),
@@ -44,7 +46,8 @@ pub struct SurplusRevision {
     pub refs: Vec<RevisionRef>,
 }
 
-/// A revision that is not stable, previous or the newest of a binding.
+/// A revision that is not in use: it is not a binding's current one, the one that a rollback returns to, or
+/// its newest.
 struct Unused<'a> {
     /// Its position among the revisions of its binding on its map, from 1: first those in use, then the
     /// others from the newest.
@@ -70,7 +73,8 @@ impl Unused<'_> {
 fn unused(catalog: &Catalog) -> Vec<Unused<'_>> {
     let mut unused = Vec::new();
     for (name, revisions) in catalog.stored.revision_logs.iter() {
-        // The newest revision covers a candidate. A deleted binding has no revision in use.
+        // If a candidate is being rolled out, it is the newest revision. A deleted binding has no revision in
+        // use.
         let newest = revisions.keys().next_back().copied();
         let binding = catalog.stored.bindings.get(name);
         let in_use = match binding {

@@ -1,9 +1,10 @@
-//! The guards of a rollout, which decide whether a candidate revision advances or is rolled back (protocol
-//! rule 81).
+//! The guards of a rollout, which decide whether a *candidate*, a new revision of a map's model or decision
+//! rules, advances or is rolled back (protocol rule 81).
 //!
 //! A guarded rollout gives its candidate more traffic in *steps*. During a step, the nodes compare the
-//! candidate with the stable revision on live writes, and count the results in [`GuardCounts`]. The control
-//! leader sums the counts and calls [`Candidate::judge`].
+//! candidate with the *stable* revision, the one in service, on live writes. They count failures and
+//! *outcomes* (the decisions of the rules, such as `block`) in [`GuardCounts`]. The control leader sums the
+//! counts and calls [`Candidate::judge`].
 //!
 //! A *guard* is a limit on a share of rows, such as those on which the candidate fails. The counts are a
 //! sample, so a share above its limit is a violation only if its whole confidence interval is above the
@@ -24,9 +25,9 @@ use super::{Candidate, RolloutChange, RolloutCommand, outcome::OutcomeCounts};
 const Z: f64 = 3.290_526_731_491_926;
 /// A step is stalled after this many holds.
 const STALLED_HOLDS: i64 = 3;
-/// A step waits for evidence on rare outcomes until it has so many times `min_rows`.
+/// A step waits for evidence on rare outcomes until it has compared `PATIENCE * min_rows` rows.
 const PATIENCE: u64 = 10;
-/// After that, an outcome is negligible with at most one row in so many times `min_rows`.
+/// After that, an outcome is negligible if at most one in `NEGLIGIBLE * min_rows` rows gets it.
 const NEGLIGIBLE: u64 = 2;
 
 /// The rows of one step, on one node or summed over several.
@@ -36,17 +37,17 @@ pub struct GuardCounts {
     pub compared: u64,
     /// Those on which the candidate has failed.
     pub failed: u64,
-    /// Those with different outcomes.
+    /// The compared rows to which the two revisions give different outcomes.
     pub changed: u64,
-    /// By outcome, those that get it only from the candidate.
+    /// For each outcome, the compared rows that get it only from the candidate.
     pub added: BTreeMap<String, u64>,
-    /// By decision column and outcome, those that get it.
+    /// For each decision column and outcome, the compared rows that get it from either revision.
     pub outcomes: BTreeMap<(String, String), OutcomeCounts>,
-    /// The rows that the canary has assigned to the candidate.
+    /// The rows that were assigned to the candidate to serve, and not merely to compare.
     pub served: u64,
-    /// Those that the stable revision has served, because the candidate failed.
+    /// The assigned rows that the stable revision has served instead, because the candidate failed.
     pub served_failed: u64,
-    /// Those whose score was late.
+    /// The assigned rows whose score was late.
     pub late: u64,
 }
 
@@ -283,6 +284,7 @@ impl Candidate {
         self.hold_ms().is_some_and(|hold_ms| now.0.saturating_sub(self.since.0) >= holds * hold_ms)
     }
 
+    /// The verdict that ends the step: the rollout advances if `has_passed`, and is rolled back otherwise.
     fn end(&self, has_passed: bool, figures: String, at: Timestamp) -> GuardVerdict {
         let change = RolloutChange::Verdict { step: self.step, has_passed, figures };
         GuardVerdict::End(RolloutCommand {

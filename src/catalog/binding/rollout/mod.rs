@@ -1,9 +1,9 @@
-//! Rollouts: a candidate revision of a binding is tried beside the stable one, and then promoted or rolled
-//! back (protocol rules 80 and 81).
+//! Rollouts, which change a binding (the model and the rules that score a map's rows) gradually. A candidate
+//! revision is tried beside the stable one, and then promoted or rolled back (protocol rules 80 and 81).
 //!
 //! As a *shadow*, the [`Candidate`] is only compared with the stable revision, and serves no row. As a
-//! *canary*, it serves a percentage of the entities. Every change is a [`RolloutCommand`], which comes from a
-//! user or from the [`guard`]s that judge each step.
+//! *canary*, it serves a percentage of the entities (the subjects of rows, such as cards). Every change is a
+//! [`RolloutCommand`], which comes from a user or from the [`guard`]s that judge each step.
 
 pub(crate) mod guard;
 pub(crate) mod outcome;
@@ -32,7 +32,8 @@ pub struct Candidate {
     pub step: u32,
     /// The part of the entities that it serves.
     pub percent: Percent,
-    /// The column that names the entity; none for the affinity, or else the key.
+    /// The column that names a row's entity. If there is none, the entity is the key's affinity (the part of
+    /// the key that selects the partition), or else the whole key.
     pub by: Option<String>,
     /// The plan of the guarded rollout that is in progress.
     pub plan: Option<RolloutSpec>,

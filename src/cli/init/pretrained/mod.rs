@@ -51,7 +51,7 @@ pub(super) struct Pretrained {
     pub(super) is_guessed: bool,
 }
 
-/// The end of a manifest. Its features have no names until columns are chosen.
+/// The sections at the end of a manifest. Their features have no names until columns are chosen.
 #[derive(Clone, Debug, Serialize)]
 struct Sections {
     text: Option<TextFile>,
@@ -76,11 +76,14 @@ impl Pretrained {
         // Loading reports what is wrong with the file.
         let Ok(graph) = Contents::read(model, Format::Onnx, &Limits::default()) else { return Ok(None) };
 
+        // A text has any number of tokens, and is one column or a pair. With more columns named, or a fixed
+        // length, the file supplies the token ids itself.
         let has_open_length = |input: &Port| !matches!(input.shape.last(), Some(Dim::Fixed(_)));
         let needs_configuration = graph.inputs.iter().any(|input| {
             input.name == "pixel_values"
                 || (input.name == "input_ids" && has_open_length(input) && overrides.features <= 2)
         });
+        // A batch of images has four dimensions.
         let may_read_images = graph.inputs.iter().any(|input| input.shape.len() == 4);
 
         let beside = parent_of(file);
@@ -207,7 +210,8 @@ fn unsupported(what: impl std::fmt::Display) -> Error {
         .hint("write the manifest by hand, if the graph computes the rest: see the reference of files")
 }
 
-/// The output of a classifier's logits. Exporters name it freely, so the architecture may have to tell.
+/// The name of the output with a classifier's logits. Exporters name it freely, so without one called
+/// `logits`, the architecture in `config` decides whether the first output is taken.
 fn logits<'o>(config: &Value, outputs: &'o [String]) -> Option<&'o String> {
     let is_classifier =
         config["architectures"][0].as_str().is_some_and(|name| name.ends_with("Classification"));

@@ -44,6 +44,8 @@ pub(super) fn describe(
     };
     output.activation = cross_activation.unwrap_or(output.activation);
 
+    // The number of texts that the model reads. Without `--features`, only a cross-encoder is taken to read a
+    // pair.
     let texts = match overrides.features {
         0 if cross_activation.is_some() => 2,
         0 if config["id2label"].as_object().is_some_and(|labels| labels.len() == 1)

@@ -176,6 +176,8 @@ impl Given {
         }
     }
 
+    /// The value as an integer. A float qualifies only below about 2^53, where it still holds every integer
+    /// exactly.
     fn whole(&self) -> Option<i64> {
         match self {
             Given::Whole(number) => Some(*number),

@@ -88,6 +88,7 @@ impl Plan {
     }
 }
 
+/// Describes the features of one input, and finds each in the CSV header if there is one.
 fn features(local: &Local, port: &Port, names: &[String], header: Option<&[String]>) -> Result<Vec<Feature>> {
     let feature = |(at, name): (usize, &String)| {
         let categories = local.model.summary().categories.get(at).and_then(Option::as_ref);

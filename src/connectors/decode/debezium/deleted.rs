@@ -3,9 +3,10 @@
 //! By default PostgreSQL logs only the primary key of a deleted row. Debezium fills the other columns with
 //! dummies: null, zero, or the column's default. Nothing in the event marks them.
 //!
-//! Trusting a dummy would do harm. Under `where = "amount > 0"`, a dummy amount would drop the delete, and a
-//! dummy in the map's key or affinity (the column that chooses the row's partition) would remove the wrong
-//! row. So [`Deleted`] hides the columns that may be dummies, and refuses a delete that needs one.
+//! Trusting a dummy would do harm. Under the source's filter `where = "amount > 0"`, a dummy amount would
+//! drop the delete, and a dummy in the map's key or affinity (the column that chooses the row's partition)
+//! would remove the wrong row. So [`Deleted`] hides the columns that may be dummies, and refuses a delete
+//! that needs one.
 
 use embergrid_base::row::Scalar;
 use embergrid_types::{Error, Result, Timestamp};
@@ -20,9 +21,10 @@ const MAX_KEY_COLUMNS: usize = 32;
 pub(super) struct Deleted<'a> {
     metadata: &'a Metadata<'a>,
     image: &'a Image<'a>,
-    /// Whether the image is taken for the whole old row, because the map's key reads a column outside the
-    /// table's primary key. Several rows of the table may then have that key, so `where` must see all fields
-    /// to tell whether the map has this one. Otherwise the removal is right whatever the row was.
+    /// Whether the image (the event's old row) is trusted in all columns. That is necessary if the map's key
+    /// reads a column outside the table's primary key: several rows of the table may then have that key, and
+    /// `where` must see all fields to tell whether the map has this one. With any other key, the removal is
+    /// right whatever the row's other columns were.
     is_whole: bool,
 }
 

@@ -1,8 +1,9 @@
 //! A row image: the fields of a row before or after a change that Debezium reports.
 //!
-//! An [`Image`] presents the row to the source's mapping, and handles the values that Debezium writes in its
-//! own way: the placeholder for an unchanged value, infinite times, and decimals in base64. It also supplies
-//! the fields of the event around the row, such as `__op`.
+//! The source connector's [`Mapping`] builds a write from the fields that it asks for, its *inputs*. An
+//! [`Image`] answers those requests, and handles the values that Debezium writes in its own way: the
+//! placeholder for an unchanged value, infinite times, and decimals in base64. It also supplies the fields of
+//! the event around the row, such as `__op`.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use embergrid_base::row::{Kind, Scalar, special_float};
@@ -92,8 +93,8 @@ impl Fields for Image<'_> {
             return Ok(Some(Field::Scalar(Scalar::Timestamp(time))));
         }
 
-        // Nor does anything say whether a string has the digits of a number or its bytes in base64. Refuse it
-        // instead of storing a wrong number.
+        // Without a schema, a string for a number may be its digits or its bytes in base64. Refuse it instead
+        // of storing a wrong number.
         if input.path.len() == 1 && may_be_decimal(value) && self.is_read_as_number(input) {
             return Err(ambiguous_decimal(input));
         }

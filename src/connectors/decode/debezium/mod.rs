@@ -3,8 +3,8 @@
 //! Debezium reads the log of a database, and writes an event for each changed row. An event is either an
 //! envelope with the operation (`op`) and the rows `before` and `after`, or is flattened to a single row by
 //! Debezium's transformation `ExtractNewRecordState`. This module works out which insert, update or delete an
-//! event stands for, and how much of the old row it discloses. The source's [`Mapping`] then decides the
-//! effect on the map.
+//! event stands for, and how much of the old row it discloses. The source's [`Mapping`], its compiled filter
+//! (`where`) and columns, then decides the effect on the map.
 //!
 //! The functions at the end serve a source without `envelope` that meets such an event, and tell the user
 //! about the setting.
@@ -92,10 +92,12 @@ impl Debezium {
                 writes_for(Change::Update { old: Old::Row(old), new })
             }
             (Op::Update, _, Some(new)) => update_without_before(mapping, metadata, new),
-            // The row has existed under another primary key, so an event map must not count it as a new
-            // event.
+            // The row has existed under another primary key. An event map, whose rolling features count each
+            // new row as an event, must not count it again.
             (Op::NewKey, _, Some(new)) => writes_for(Change::Update { old: Old::Unknown, new }),
 
+            // The record may be an update of a row that has expired from the map. Taken for an insert, it
+            // would be counted a second time.
             (Op::Upsert, ..) if self.owns_rows && mapping.events_outlive_rows => {
                 return Err(Error::invalid(
                     "the record has no `__op`, so an update of an expired row would count as a new event",

@@ -26,7 +26,8 @@ pub(super) struct ProtobufReader {
     descriptor: MessageDescriptor,
     /// The resolved path of each input, by the input's index. `None` if the type has no such field.
     paths: Vec<Option<Path>>,
-    /// The value of a field that has presence and is not set: null in a put, and absent in an update.
+    /// The value that is reported for an optional field (one with presence) that is not set. It is null if
+    /// the source puts whole rows, and `None` if it updates stored ones, whose column then keeps its value.
     unset: Option<Field<'static>>,
 }
 

@@ -1,5 +1,5 @@
-//! Converts Protobuf's values to [`Field`]s, the form in which a source's mapping takes the values of any
-//! encoding.
+//! Converts Protobuf's values to [`Field`]s, the form in which a source connector takes the values of any
+//! encoding before it builds a row from them.
 //!
 //! Scalars keep their types, and enums become their names. Messages, lists and maps become JSON, except for
 //! the well-known types that stand for a single value.
@@ -99,9 +99,9 @@ pub(super) fn message(message: &DynamicMessage) -> Field<'_> {
             Some((choice, value)) => field(Cow::Borrowed(value), &choice.kind()),
             None => Field::Scalar(Scalar::Null),
         },
-        // A wrapper, a `Struct` and a `ListValue` have their content in field 1. In the real types, that has
-        // no presence. A descriptor could declare it as a message of its own type, whose default would
-        // contain itself without end.
+        // A wrapper, a `Struct` and a `ListValue` have their content in field 1, which has no presence in the
+        // real types. The check guards against a forged descriptor that declares the field as a message of
+        // its own type: following its defaults would recurse without end.
         (Some(name), Some(only))
             if (name == "Struct" || name.ends_with("Value")) && !only.supports_presence() =>
         {

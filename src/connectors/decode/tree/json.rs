@@ -61,6 +61,7 @@ impl<'de> Visitor<'de> for &mut Counter {
     }
 
     fn visit_f64<E>(self, value: f64) -> Result<Datum<'de>, E> {
+        // A large number may have lost digits in parsing, which matters if a `str` column reads it.
         Ok(if value.abs() < EXACT_BELOW { Datum::Scalar(Scalar::F64(value)) } else { Datum::Rounded(value) })
     }
 

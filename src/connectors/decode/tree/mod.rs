@@ -3,7 +3,8 @@
 //! Both formats can carry a schema that says more than JSON does, for example that some bytes are a decimal
 //! or that a number is a date. Such a record is parsed into a [`Datum`], with those types applied. Debezium's
 //! change events are read from this form too, whichever of the two formats they come in. [`Row`] presents a
-//! tree to the source's mapping, which asks for fields by their path (an [`Input`]).
+//! tree to the source connector's [`Mapping`], which builds a row, and asks for the fields that it needs by
+//! their path (an [`Input`]).
 
 pub(crate) mod connect;
 mod json;
@@ -123,6 +124,7 @@ impl<'a> Datum<'a> {
         while let (Datum::Record(_) | Datum::Array(_), [step, rest @ ..]) = (datum, path) {
             datum = match step {
                 Step::Member(name) => datum.member(name)?,
+                // A path counts elements from 1.
                 Step::Element(number) => datum.items().get(number - 1)?,
             };
             path = rest;

@@ -1,9 +1,11 @@
-//! The first step of planning a listing: finds the listed file that continues each known one.
+//! The first step of planning a listing of a file source: finds the listed file that continues each known
+//! one, so that reading goes on where it stopped even if a log was rotated.
 //!
-//! An [`Entry`] of the registry stands for a known file. It has the file's checkpoint: its fingerprint (the
-//! hash of the first record), its inode and path, and the offset at which reading stopped, which includes a
-//! checksum. A listed file *continues* the entry if fingerprint and checksum agree. A file is *free* until an
-//! entry has claimed it.
+//! An [`Entry`] of the registry stands for a known file. It has the file's checkpoint: its fingerprint
+//! (`head`, the hash of the first record), its inode and path, and the offset at which reading stopped, which
+//! consists of a length (`major`) and a checksum. While the file is being read, the entry also has an open
+//! *split*, under which the cluster tracks its progress. A listed file *continues* the entry if fingerprint
+//! and checksum agree. A file is *free* until an entry has claimed it.
 //!
 //! The search tries, in this order:
 //!
@@ -102,7 +104,8 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Tries the file with the entry's inode, or a lake file's path. Returns whether the search is over.
+    /// Tries the file with the entry's inode, or with its path for a lake file (Parquet, or an object in a
+    /// bucket). Returns whether the search is over.
     fn find_same(&mut self, entry: &mut Entry) -> bool {
         let earlier = entry.file.take();
         let Some(file) = self.free_file(entry.file_checkpoint.fingerprint, entry.file_checkpoint.inode)
@@ -168,8 +171,8 @@ impl<'a> Planner<'a> {
         if entry.is_superseded && is_at_path {
             return Some(false);
         }
-        // The fingerprint of a lake file (Parquet, or an object) is only its path. At offset zero, nothing
-        // would show that the content is the same.
+        // The fingerprint of a lake file is only its path. At offset zero, nothing would show that the
+        // content is the same.
         if file.is_lake() && position == Offset::ZERO {
             return Some(false);
         }
@@ -290,6 +293,7 @@ impl<'a> Planner<'a> {
         entry.anchor = Offset::ZERO;
         if let Some(split) = &mut entry.split {
             split.furthest = end;
+            // The split's progress lay beyond the end of the copy, so it may close without the usual wait.
             split.is_cut = true;
         }
         if !self.copies.contains(&file.version) {

@@ -45,7 +45,8 @@ pub(super) trait Contents {
     }
 }
 
-/// A file that has unread records, and waits to be opened as a split.
+/// A file that has unread records, and waits to be opened as a *split*, the unit in which the cluster tracks
+/// a source's progress.
 pub(super) struct Waiting {
     pub(super) file: Arc<File>,
     pub(super) kinship: Kinship,
@@ -58,6 +59,7 @@ pub(super) enum Kinship {
     Known(u64),
     /// The file begins like another file, and then differs.
     Alike,
+    /// The file is unrelated to all others.
     New,
 }
 

@@ -104,7 +104,8 @@ impl<'a> Cursor<'a> {
         Ok(members)
     }
 
-    /// Clones a value, and counts its size against the limit on values.
+    /// Clones a value, and counts its memory against the limit on values, one for each `Datum` that would fit
+    /// in it.
     fn copy(&mut self, value: &Datum<'a>) -> Result<Datum<'a>> {
         self.count(value.size() / size_of::<Datum<'_>>())?;
         Ok(value.clone())

@@ -58,7 +58,8 @@ pub(super) enum FieldValue {
 }
 
 impl Schema {
-    /// The definition of a named type. A name without a namespace may also mean the null namespace.
+    /// The definition of a named type. The parser qualifies a bare name with the enclosing namespace, but it
+    /// may also mean a type without a namespace, so that is tried second.
     pub(super) fn find(&self, name: &str) -> Option<&Type> {
         self.named.get(name).or_else(|| self.named.get(name.rsplit_once('.')?.1))
     }

@@ -30,6 +30,7 @@ const PAUSE_US: u64 = 100_000;
 /// The status warns of a wanted partition that has delivered nothing for this many microseconds.
 const WARN_AFTER_US: u64 = 5_000_000;
 
+/// Moves the records of one consumer's partitions into the merge.
 pub(super) struct MergedForwarder<'a> {
     forwarder: Forwarder<'a>,
     merge: MergeWriter,
@@ -43,6 +44,7 @@ struct Input<'a> {
     number: i32,
     partition: &'a Partition,
     queue: Queue<'a>,
+    /// Decides whether the consumer has read the partition to its end.
     tail: TailDetector,
     /// The time since which the partition has been behind without delivering anything.
     silent_since_us: Option<u64>,
@@ -129,6 +131,8 @@ impl<'a> MergedForwarder<'a> {
 
         self.forwarder.check(failure).await?;
         if has_read {
+            // Make sure that the topic was neither re-created nor truncated. `false` says that the consumer
+            // has not failed, so a recent verification will do.
             self.forwarder.verify(false).await?;
             let items = self.forwarder.decode(input.partition, &mut records).await?;
             self.merge.push(id, items, Offset::new(polled.position), input.tail.seen_us());

@@ -62,6 +62,7 @@ pub(crate) async fn run_source(task: &SourceTask, connection: &KafkaConnection) 
 
     match task.seek() {
         Some(seek) if task.is_home => source.seek(seek).await?,
+        // The home task has yet to carry out the seek, so there is nothing to read.
         Some(_) => return Ok(()),
         None => {}
     }

@@ -1,5 +1,6 @@
 //! Queries of the server's catalog about the table of a sink: its columns, indexes, partitioning and
-//! triggers. The sink runs them when it connects, to choose its statements and its warnings.
+//! triggers. A sink writes the changes of a map to that table. It runs these queries when it connects, to
+//! choose its statements and its warnings.
 
 use embergrid_types::Result;
 

@@ -38,7 +38,8 @@ pub(super) struct Candidates<'a> {
 
 impl Candidates<'_> {
     /// The key that the user has named in the sink's `key`, with the narrowest index that fits it. The index
-    /// may have further columns only if `key` includes the map's key, since no other row can move.
+    /// may have placement columns only if `key` includes the map's key: with any other key, the sink does not
+    /// move rows.
     pub(super) fn named(&self, key: &[String]) -> Result<TableKey> {
         let fits = |index: &&Vec<String>| {
             let has_all_columns = key.iter().all(|name| index.contains(name));
@@ -50,8 +51,8 @@ impl Candidates<'_> {
         }
     }
 
-    /// The key of a sink without `key`: one that gives each row of the map a row of its own, or else that of
-    /// the table's only index.
+    /// Infers the key for a sink without `key`. It prefers one that gives each row of the map its own row in
+    /// the table. Failing that, it takes the columns of the table's only index.
     pub(super) fn inferred(&self) -> Result<TableKey> {
         // Beside the map's key and affinity, the index may only have partitioning columns and the event time.
         let places_rows =

@@ -3,6 +3,9 @@
 //! A [`Layout`] begins as all columns of the map, from which a missing table is created. It is then narrowed
 //! to the columns that the table has, and takes their types. The sink's statements are built from it, and it
 //! turns each row into their parameters.
+//!
+//! A row of the map is identified by its key together with its *affinity*, if the map has one: a column, such
+//! as the card of a payment, that chooses the row's partition of the grid.
 
 use embergrid_base::row::{Kind, RowRef, Scalar};
 use embergrid_catalog::Map;
@@ -89,6 +92,7 @@ impl Layout {
             if column.is_internal() {
                 continue;
             }
+            // The affinity goes directly after the key, so that `key_columns` is a prefix of the columns.
             let place = if column.is_affinity { 1 } else { columns.len() };
             columns
                 .insert(place, output(&column.name, column.kind, column.is_affinity, MapPart::Column(index)));

@@ -6,8 +6,11 @@
 //! partition's snapshot, the key of each written row is marked, by storing it in `embergrid_sink_marks`. When
 //! all snapshots have ended, the unmarked rows of those partitions are deleted.
 //!
-//! The marked keys and the set of partitions commit together with the rows and the checkpoint, so another
-//! task can finish the sweep.
+//! The marked keys and the set of partitions commit together with the rows and the sink's checkpoint (the
+//! position from which it resumes), so another task can finish the sweep.
+//!
+//! A row of the map is identified by its key and its *affinity*, the optional value that chooses its
+//! partition in place of the key.
 
 use std::collections::BTreeSet;
 
@@ -30,6 +33,7 @@ use crate::{
 /// The columns of the table of marked keys: `c1` is the key, and `c2` the affinity.
 pub(super) const PROGRESS_COLUMNS: &str =
     "(sink text NOT NULL, partition integer NOT NULL, c1 text, c2 text)";
+/// Reads the next keys from the cursor that [`Mirror::sweep`] declares.
 const FETCH: &str = "FETCH 4096 FROM unmarked";
 
 /// The state of one sink's mark and sweep.
@@ -64,8 +68,8 @@ impl Mirror {
         Ok(())
     }
 
-    /// Marks the written rows of the partitions whose snapshot has begun, given the cells of their keys and
-    /// affinities.
+    /// Marks the written rows of the partitions whose snapshot has begun. `written` has each row's partition,
+    /// and the cells of its key and affinity.
     pub(super) async fn record_progress(
         &self,
         session: &Session,

@@ -6,8 +6,10 @@
 //! saw. This fences a stale task, one that has been replaced: once its successor has committed, it can write
 //! nothing (rule 77).
 //!
-//! A *mirror* is a sink with `removals = "delete"`, which also deletes rows. *Rivals* are rows of the map
-//! that share one key of the table, such as a row before and after a change of its affinity.
+//! A *mirror* is a sink with `removals = "delete"`, which also deletes rows. A row of the map is identified
+//! by its key and its *affinity*, the value that chooses its partition, such as the card of a payment.
+//! *Rivals* are rows of the map that share one key of the table, such as a row before and after a change of
+//! its affinity.
 
 mod batch;
 mod cell;
@@ -136,7 +138,7 @@ pub(crate) async fn open_target(
 }
 
 /// Fails if the sink has committed to another table of this name since its last reset, unless a user has
-/// accepted that.
+/// accepted that with `resume --skip`.
 async fn require_same_table(session: &Session, sink: &SinkDefinition, tables: &Tables) -> Fallible<()> {
     let replaced = format!(
         "SELECT 1 FROM {} WHERE id = $1 AND generation = {} AND target::oid <> '{}'",
@@ -165,8 +167,8 @@ struct TableTarget {
     id: String,
     tables: Tables,
     mirror: Option<Mirror>,
-    /// Whether rivals can be identified by reading the affinities of the stored rows. That ends when the
-    /// table's column alters an affinity by more than its case.
+    /// Whether rivals can be identified by reading the affinities of the stored rows. It becomes false once
+    /// the table's column has changed the text of an affinity by more than upper or lower case.
     tells_rivals: bool,
     /// The sequence number that was last read or committed.
     sequence: i64,
@@ -447,6 +449,7 @@ fn blame(changes: &[Change], refused: Vec<(usize, Error)>) -> impl Iterator<Item
     refused.into_iter().map(|(index, error)| Rejected { change: changes[index].clone(), error })
 }
 
+/// The error of a stale task, which finds that its successor has committed.
 fn superseded() -> Error {
     Error::conflict("the sink's checkpoint in `embergrid_sinks` was changed by another task")
 }

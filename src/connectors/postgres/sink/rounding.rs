@@ -7,7 +7,8 @@ use embergrid_base::row::Kind;
 
 use super::layout::{Layout, type_name};
 
-/// A warning about the imprecise columns. `declared` has the name and the type of each column of the table.
+/// A warning about the imprecise columns, if there are any. `layout` has the map's columns that the sink
+/// writes, and `declared` the name and the SQL type of each column of the table.
 pub(super) fn warning(table: &str, layout: &Layout, declared: &[(String, String)]) -> Option<String> {
     let mut losses = Vec::new();
     let mut exact = Vec::new();

@@ -4,6 +4,9 @@
 //! statements that write to it. It also creates the sink's own tables: `embergrid_sinks` for checkpoints and,
 //! for a *mirror* (a sink with `removals = "delete"`), `embergrid_sink_marks` for the keys that a snapshot
 //! has written.
+//!
+//! A checkpoint is the position from which the sink resumes. The *map's key* (`map_key`) is the key column
+//! and then, if the map has one, its *affinity*: the column that chooses a row's partition of the grid.
 
 use embergrid_api::resource::sink::{Removals, SinkSpec};
 use embergrid_types::{Error, Result};
@@ -56,8 +59,9 @@ pub(super) struct Tables {
     /// The kind of rows of the map that can share a key of the table, whether or not `find_rivals` tells them
     /// apart.
     pub(super) rivals: Option<Rivals>,
+    /// The table `embergrid_sinks`.
     pub(super) checkpoints: String,
-    /// The table of marked keys, which only a mirror has.
+    /// The table `embergrid_sink_marks`, which only a mirror has.
     pub(super) progress_table: Option<String>,
     pub(super) layout: Layout,
     pub(super) upsert: Statement,
@@ -74,7 +78,8 @@ pub(super) async fn prepare(session: &Session, sink: &SinkDefinition) -> Result<
     let schema =
         location.split_once('.').map(|(schema, _)| format!("{}.", quote(schema))).unwrap_or_default();
 
-    // `IF NOT EXISTS` fails if two sessions create the same table at once.
+    // Sinks prepare one at a time, because `IF NOT EXISTS` fails if two sessions create the same table at
+    // once.
     session.run("SELECT pg_advisory_xact_lock(hashtext('embergrid_sinks'))").await?;
 
     let spec = &sink.entry.spec;
@@ -121,6 +126,7 @@ pub(super) async fn prepare(session: &Session, sink: &SinkDefinition) -> Result<
     Ok(tables)
 }
 
+/// The text of the warning [`Tables::diverted`].
 fn diversion(table: &str) -> String {
     format!(
         "the table {table} has children and a trigger before inserts: if that diverts rows to them, each \
@@ -184,7 +190,8 @@ fn choose_key(spec: &SinkSpec, layout: &Layout, candidates: &Candidates<'_>) -> 
     Ok(key)
 }
 
-/// Creates the sink's own tables, and checks that it may write to all.
+/// Creates the sink's own tables, and checks that the role may write to the checkpoints and the target.
+/// `EXPLAIN` checks the privileges of a statement without running it.
 async fn try_tables(session: &Session, tables: &Tables) -> Result<()> {
     create_if_missing(session, &tables.checkpoints, CHECKPOINTS).await?;
     session.run(&format!("EXPLAIN UPDATE {} SET sequence = sequence", tables.checkpoints)).await?;

@@ -3,6 +3,9 @@
 //! Each statement takes one array for each column, and `unnest` turns the arrays back into rows. So its text
 //! is the same for any number of rows. `own_rows` is always the table's name, with `ONLY` if the tables that
 //! inherit from it are to be left out.
+//!
+//! A row of the map is identified by its key and its *affinity*, the value that chooses its partition of the
+//! grid, such as the card of a payment. The table may be keyed by other columns.
 
 use embergrid_base::row::Scalar;
 use embergrid_types::Error;
@@ -178,7 +181,7 @@ impl Upsert<'_> {
 
     /// The quoted column of the event time, if many rows of the map share one row of the table, as in a table
     /// with the last payment of each card. The order of arrival cannot decide between them: a snapshot is not
-    /// sorted by event time, and a late label changes an old event.
+    /// sorted by event time, and an old event is sent again when it gets a label, such as a chargeback.
     fn deciding_time(&self) -> Option<String> {
         let time = self.time?;
         let row_key = self.map_key.first()?;

@@ -7,8 +7,11 @@
 //!
 //! Comparing the baseline with the present fingerprint gives a [`Drift`], and the source's [`Policy`] turns
 //! that into a snapshot. A snapshot inserts no more than it must, because a row that the map lacks may have
-//! expired or been erased on purpose. A difference that it cannot remove safely is a [`Divergence`], which
-//! the status warns of.
+//! expired, or been erased on purpose by an *erasure*, the job that removes all data of one entity. A
+//! difference that it cannot remove safely is a [`Divergence`], which the status warns of.
+//!
+//! The rows of some maps are *events*, which are written once. Only their *labels*, columns whose values
+//! become known later, can change.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -88,9 +91,9 @@ pub(super) struct Drift {
     has_outdated_rows: bool,
     /// The table may have rows that did not come in the stream, and that cannot be told from those that did.
     has_missed_rows: bool,
-    /// The members that may have such rows.
+    /// The members that may have such rows, because the stream has missed some of their changes.
     gaps: BTreeSet<u32>,
-    /// The members with rows that are all new to the map.
+    /// The [unread](Baseline::is_unread) members, whose rows are all new to the map.
     unread: BTreeSet<u32>,
 }
 

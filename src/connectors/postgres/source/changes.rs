@@ -3,7 +3,8 @@
 //! The server sends each committed transaction as `Begin`, its changes, and `Commit`. [`Changes`] numbers the
 //! changes, so that each has an offset, made of the commit's LSN and that number, which is the same whenever
 //! the stream is read again. It passes those of the source's tables to the [`Reconciler`], which holds
-//! records back so that the map does not show the intermediate states of a transaction.
+//! records back so that the map does not show the intermediate states of a transaction. It holds both the
+//! versions of changed rows and the deletes, and *releases* them as records, at the commit at the latest.
 //!
 //! Some messages cannot be handled here. A change that cannot be applied row by row, such as `TRUNCATE`, sets
 //! `is_stale`, which asks for a *resync*: a new snapshot of the table. One that needs the caller to act
@@ -74,7 +75,7 @@ struct Transaction {
     commit_lsn: u64,
     /// The number of its present change, from 0.
     change: u64,
-    /// Set from its commit until its deletes are released.
+    /// The LSN after its commit. It is set from the commit until the transaction's deletes are released.
     end_lsn: Option<u64>,
 }
 
@@ -156,9 +157,9 @@ impl<'a> Changes<'a> {
                 }
             }
             Event::Data(data) => {
-                // Only inserts, updates and deletes count towards the limit on held versions. Descriptions of
-                // tables differ from one connection to the next, and a second read must release at the same
-                // places.
+                // Only inserts, updates and deletes count towards the limit on held versions. The server's
+                // `Relation` messages differ from one connection to the next, and a second read of the stream
+                // must release versions at the same places as the first.
                 let is_row_change = matches!(data.first(), Some(b'I' | b'U' | b'D'));
                 if is_row_change && self.reconciler.queue.count_change(data.len()) {
                     self.release_versions();
@@ -262,7 +263,8 @@ impl<'a> Changes<'a> {
             self.is_stale = true;
         }
 
-        // A delete that is only counted must not count again when the log is read again.
+        // An ignored delete is only counted in the status, and must not count twice when the WAL is read
+        // again.
         let ignores_deletes = self.reading.mapping.deletes == DeleteEffect::Ignored;
         if matches!(tuples, Tuples::Delete(_)) && ignores_deletes && !is_new {
             return Ok(());
@@ -286,8 +288,8 @@ impl<'a> Changes<'a> {
         .map_err(Scratch::failed)
     }
 
-    /// Whether a change can be applied, which an update or a delete without the old key cannot. Such a change
-    /// is left to a resync. It is also an obstacle if the table's replica identity still lacks the key.
+    /// Whether a change can be applied. An update or a delete that lacks the old key cannot, and is left to a
+    /// resync. It is also an obstacle if the table's replica identity still lacks the key.
     fn admit(&mut self, table: u32, transaction: Transaction, tuples: Tuples<'_>) -> Result<bool> {
         if matches!(tuples, Tuples::Insert(_)) || self.relations.get(table)?.has_old_key {
             return Ok(true);

@@ -6,6 +6,9 @@
 //! A *member* is the table, one of its partitions or one of its children, and a *leaf* is a member that
 //! stores rows. Its *replica identity* is the set of columns whose old values come with an update or a
 //! delete.
+//!
+//! A *label* is a column of the map whose value becomes known after the row was written, such as a
+//! chargeback. A source may set labels from a table of their own, and a delete there *takes them back*.
 
 use embergrid_api::resource::source::Start;
 use embergrid_catalog::DeleteEffect;
@@ -82,7 +85,7 @@ pub(super) async fn server(session: &Session, reading: &Reading<'_>, user: &str)
     Ok(())
 }
 
-/// Refuses a snapshot for a mapping that cannot decode its rows.
+/// Refuses a start with a snapshot if the source reads `@id`, which only streamed changes have.
 pub(super) fn start(reading: &Reading<'_>, start: Start) -> Result<()> {
     if start == Start::Earliest && reading.mapping.reader_of(Part::Id).is_some() {
         return Err(Error::invalid("the rows of a snapshot have no `@id`")
@@ -91,7 +94,8 @@ pub(super) fn start(reading: &Reading<'_>, start: Start) -> Result<()> {
     Ok(())
 }
 
-/// Refuses a table of which rows, or columns that are required or named in `columns`, would not arrive.
+/// Refuses a table if some of its rows would not reach the source, or a column that is required or named in
+/// the source's `columns`.
 pub(super) async fn table(session: &Session, reading: &Reading<'_>) -> Result<()> {
     let name = publication::name(reading.source);
     let table = &reading.table.name;
@@ -204,8 +208,9 @@ fn without_old_rows<'r>(reading: &'r Reading<'_>) -> impl Iterator<Item = &'r Me
     })
 }
 
-/// Warns if an update that makes a row pass `where` cannot be told from the update of an event that has
-/// expired or was erased.
+/// Warns if the source cannot interpret an update of a row that the map lacks. The update may have made the
+/// row pass `where`, which is a new event, or the row may have expired or been erased. Only the old row
+/// tells.
 fn ambiguous_updates(reading: &Reading<'_>) -> Option<String> {
     let mapping = &reading.mapping;
     if !mapping.puts_events || !mapping.is_key_a_field() || reading.publication.omits("update") {

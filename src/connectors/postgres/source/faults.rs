@@ -1,4 +1,5 @@
-//! The errors at which a PostgreSQL source stops until its user acts, each with its remedy.
+//! The errors of a PostgreSQL source that only its user can mend, each with its remedy. A fatal [`Fault`]
+//! stops the source until the user resumes or resets it.
 
 use embergrid_types::Error;
 

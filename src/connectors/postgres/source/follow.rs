@@ -10,9 +10,9 @@
 //! bring back truncated rows, or rows that lack a new column. The stream then goes on from where it stopped,
 //! so it loses no event.
 //!
-//! Unless a snapshot has older events than the stream, its rows wait until the stream has applied the
-//! transactions that it contains. Only the stream knows that a row has changed its key: to a snapshot, that
-//! is a new row.
+//! A snapshot's rows usually wait until the stream has applied the transactions that the snapshot contains.
+//! Only the stream knows that a row has changed its key: to a snapshot, that is a new row. The exception is a
+//! snapshot with events that are older than the stream's next ones, which goes first.
 
 use std::collections::BTreeSet;
 
@@ -72,6 +72,7 @@ impl Follower<'_> {
             let needs_new_baseline =
                 awaits_stream || baseline.is_stale || baseline.fingerprint != Fingerprint::of(&reading);
             if !needs_new_baseline {
+                // The map's backfills, which compute features from its rows, wait until no snapshot is due.
                 self.task.report_filled().await?;
             }
 
@@ -104,8 +105,11 @@ impl Follower<'_> {
             .ok_or_else(|| faults::slot_lost(source))?;
         self.track_fields(baseline, &reading).await?;
         check::table(self.session, &reading).await?;
+        // The source owns the labels (columns whose values come late) that it reads from the table, and no
+        // other writer may change them.
         self.task.report_labels(reading.labels()).await?;
 
+        // A replica identity that lacks the map's key is only a warning, until a change has needed that key.
         let identity = match check::identity(&reading) {
             // Each further change without its old key would cause another resync.
             Err(error) if baseline.is_stale => return Err(error.into()),

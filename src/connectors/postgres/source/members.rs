@@ -39,7 +39,8 @@ pub(super) struct Member {
     pub(super) file: u32,
     /// A hash that changes when a column that the source reads is altered.
     pub(super) definition: i64,
-    /// Like `definition`, a hash of the columns of the key, the affinity and `where`.
+    /// Like `definition`, but only over the columns that the map's key, its affinity (which chooses a row's
+    /// partition of the grid) and the source's `where` read.
     pub(super) selection: i64,
     /// A hash that changes when it is attached or published again.
     pub(super) link: i64,

@@ -71,10 +71,13 @@ pub(crate) async fn run_source(task: &SourceTask, connection: &PostgresConnectio
     let server = Server::new(&source.options, connection)?;
     let session = server.connect().await?;
 
+    // A seek is an outstanding request to set the position: the source is new, was reset, or is to skip.
     if let Some(seek) = task.seek() {
         seek::run(task, &session, seek).await?;
     }
 
+    // The stream is one of the source's splits, the ordered sequences of records that the grid keeps offsets
+    // for.
     let (id, split) = splits::stream(task).ok_or_else(|| faults::slot_lost(source))?;
     let writer = task.open(id, &split).await?;
     Follower { task, server: &server, session: &session, writer, polled_fields: Default::default() }
@@ -86,8 +89,8 @@ pub(crate) async fn run_source(task: &SourceTask, connection: &PostgresConnectio
 /// slot keeps. It also takes tables that lose their replica identity out of the source's own publication,
 /// since the server would refuse their updates and deletes.
 ///
-/// It holds no session between two rounds, which would be in the way of the maintenance for which a source is
-/// paused.
+/// It closes its session after each round, since an open one would be in the way of the maintenance for which
+/// a source is paused.
 pub(crate) async fn watch_source(
     source: &SourceDefinition,
     connection: &PostgresConnection,

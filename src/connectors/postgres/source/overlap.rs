@@ -2,9 +2,9 @@
 //! the table is read.
 //!
 //! Their rows come twice, once in the snapshot and once in the stream. A state map, in which each write
-//! replaces the row, ends up the same. An event map, in which a new row is an event, leaves them out of the
-//! stream: an older version of a row would take back the labels that the snapshot has set, and a row that has
-//! expired in between would be a second event.
+//! replaces the row, ends up the same. For an event map, in which a new row is an event, the source must skip
+//! these transactions in the stream. An older version of a row would undo the labels (columns whose values
+//! come later) that the snapshot has set, and a row that has expired in between would be a second event.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 pub(super) struct Overlap {
     /// All have committed before this LSN, so ids that have wrapped around since are not mistaken for theirs.
     end_lsn: u64,
-    /// The first transaction id from which on none had ended.
+    /// No transaction with this id or a later one had ended when the snapshot was taken.
     xmax: u32,
     /// The earlier ids that were in progress.
     running: Vec<u32>,

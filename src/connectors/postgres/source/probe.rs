@@ -15,7 +15,8 @@ use super::{
 use crate::{decode::Probe, postgres::table::Table};
 
 impl Probe {
-    /// Decodes messages of `pgoutput`, up to the first that is malformed. All tables count as members.
+    /// Decodes messages of `pgoutput` into writes to the map, up to the first message that is malformed.
+    /// Every table that they mention counts as part of the source's table.
     pub fn pgoutput(&self, messages: &[&[u8]]) -> Result<Vec<Result<(Key, RecordOp)>>> {
         let table =
             Table { id: 0, name: String::new(), is_partitioned: false, comment: None, columns: Vec::new() };

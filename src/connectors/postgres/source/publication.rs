@@ -15,7 +15,8 @@ use super::{
 };
 use crate::{definition::SourceDefinition, postgres::session::Session};
 
-/// The settings of a publication. One that does not exist has those of a source's own.
+/// The settings of a publication. If it does not exist, they are the defaults, as in the publication that a
+/// source would create.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 pub(super) struct Publication {
     /// The publication's OID; 0 if it does not exist.
@@ -118,8 +119,8 @@ async fn change_own(session: &Session, source: &SourceDefinition, command: &str,
     Ok(())
 }
 
-/// Whether listing a member keeps updates and deletes possible. New partitions inherit a primary key, but no
-/// other identity.
+/// Whether a member can be published without making the application's updates and deletes fail. A partitioned
+/// table needs a primary key, since that is the only replica identity that new partitions inherit.
 fn is_safe(member: &Member, members: &[Member]) -> bool {
     if member.is_leaf {
         return member.has_identity() && member.is_logged;

@@ -76,6 +76,7 @@ impl<'a> Reading<'a> {
         Ok(None)
     }
 
+    /// The table as the source's spec names it: `name` or `schema.name`.
     pub(super) fn location(&self) -> &'a str {
         self.source.entry.spec.location()
     }
@@ -85,7 +86,8 @@ impl<'a> Reading<'a> {
         self.mapping.deletes == DeleteEffect::RemovesRow
     }
 
-    /// The labels that read columns of the table.
+    /// The map's labels (columns whose values become known after the row was written) that are read from the
+    /// table.
     pub(super) fn labels(&self) -> BTreeSet<String> {
         let layout = self.table_layout();
         let is_read = |label: &&String| self.mapping.column_inputs(label).any(|input| layout.has(input));
@@ -128,7 +130,8 @@ impl<'a> Reading<'a> {
     }
 
     /// The indexes of the columns whose old values an update or a delete must carry: those of the map's key
-    /// and affinity. There are none if the source never looks for an old row in the map, or can do without.
+    /// and of its affinity, the value that chooses a row's partition. There are none if the source ignores
+    /// deletes, or only uses them to take labels back.
     pub(super) fn key_columns(&self, layout: &Layout) -> Vec<usize> {
         match self.mapping.deletes {
             DeleteEffect::RemovesRow | DeleteEffect::SetsLabel => {

@@ -31,8 +31,8 @@ use crate::{decode::Old, postgres::error::unexpected};
 pub(super) enum Role {
     /// A member now, or in the baseline.
     Member,
-    /// A member that was created and dropped since the baseline. Its events count, and a resync removes its
-    /// rows.
+    /// A member that was created and dropped since the baseline. Its changes are applied, and if the map
+    /// mirrors the table, a resync then removes its rows.
     Dropped,
     /// A member whose rows the next snapshot inserts.
     Unread,
@@ -67,7 +67,8 @@ pub(super) struct Relations<'a> {
     reading: &'a Reading<'a>,
     roles: BTreeMap<u32, Role>,
     described: BTreeMap<u32, Relation>,
-    /// The last snapshot. For an event map, the stream leaves out the transactions that it already contained.
+    /// The last snapshot. If each new row of the map is an event, the stream leaves out the transactions that
+    /// this snapshot already contained.
     snapshot: Option<Snapshot>,
     described_lsn: u64,
     /// Whether the replica identities of all members had the map's key when the table was described.
@@ -81,7 +82,8 @@ pub(super) struct Relation {
     pub(super) layout: Layout,
     /// A field that its rows lack, and probably have under an earlier name.
     pub(super) renamed: Option<String>,
-    /// Whether the table's replica identity has the columns of the map's key and affinity.
+    /// Whether an update or a delete tells which row of the map it concerns. For that, the replica identity
+    /// needs the columns of the map's key and of its affinity, which chooses the row's partition.
     pub(super) has_old_key: bool,
     /// Whether an update or a delete carries the old values of all fields that the source reads.
     has_old_row: bool,
@@ -93,6 +95,7 @@ impl Relation {
     /// A hash that tells a tuple from other rows with the same key of the map. `old` supplies the unchanged
     /// values that the tuple leaves out.
     pub(super) fn row_id(&self, table: u32, tuple: &TupleData, old: Option<&TupleData>) -> RowId {
+        // A `RowId` is nonzero. `RowId::MIN` is 1, so or-ing it in keeps the hash from being zero.
         let Some(identity) = &self.identity else { return RowId::MIN };
         RowId::MIN | self.layout.tuple(tuple, old).hash(identity, table.into())
     }

@@ -75,6 +75,7 @@ pub(super) async fn start(
 ) -> Result<(Receiver, Sender)> {
     let (mut receiver, mut sender) = server.in_time(log_in(server)).await?;
 
+    // The publication's name is a quoted identifier within a string literal, so it is escaped for both.
     let name = quote(publication).replace('\'', "''");
     let command = format!(
         "START_REPLICATION SLOT {slot} LOGICAL {} (proto_version '1', publication_names '{name}')",
@@ -205,7 +206,8 @@ impl Receiver {
 }
 
 impl Sender {
-    /// Sends a standby status update. With `flushed`, the server may drop the WAL before that LSN.
+    /// Sends a standby status update, which says that the WAL up to `received` has arrived. With `flushed`,
+    /// the server may drop the WAL before that LSN. `wants_reply` asks it for a keepalive.
     ///
     /// A second update in the same write then reports the flushed LSN as unknown again. A client with a
     /// flushed LSN can become the synchronous standby, and the application's commits would wait for it.
@@ -222,6 +224,7 @@ impl Sender {
             for field in [written, flushed, 0, 0] {
                 body.put_u64(field);
             }
+            // Only the last update of a write, the one without a flushed LSN, asks for the reply.
             body.put_u8((wants_reply && flushed == 0).into());
             frontend::CopyData::new(body).map(|data| data.write(out))
         };

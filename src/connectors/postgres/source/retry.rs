@@ -36,8 +36,8 @@ use crate::{
 /// The query for a row has a timeout, since it holds a lock that DDL waits for, and may have no index.
 const SETTINGS: &str = "SET row_security = off; SET statement_timeout = '10s'";
 
-/// Whether a retry looks the row up by its key. A source that reads `@id` records changes, so its letters
-/// keep all that it reads.
+/// Whether a retry reads the row from the table again, by its key. A source that reads `@id`, the id of a
+/// change, stores each change as a row of its own, so the present row is of no use to it.
 pub(super) fn asks_upstream(mapping: &Mapping) -> bool {
     mapping.is_key_a_field() && mapping.reader_of(Part::Id).is_none()
 }
@@ -80,7 +80,7 @@ impl RetryDecoder for RowQuery<'_> {
             let metadata = Metadata { time, id: Some(&id), ..Metadata::of(id.table) };
             let mut writes = self.writes(&metadata, operation, &columns, &found);
 
-            // Only the row of a snapshot has no offset.
+            // A letter without an offset comes from a snapshot, and is written like the other rows of one.
             if offset.is_none()
                 && let Some(Ok(Some(written))) = &mut writes.write
             {
@@ -132,8 +132,9 @@ impl RowQuery<'_> {
 
     /// Reads the rows with the letter's key. Two are enough to show that the key is ambiguous.
     async fn find(&self, kept: &Headers, operation: Operation) -> Result<Vec<Scanned>> {
-        // If the letter's key and affinity do not decode, the affinity may have been corrected in the table
-        // since, and is left out of the condition.
+        // The affinity is the part of the map's key that chooses the partition. If the letter's key and
+        // affinity do not decode, the affinity may have been corrected in the table since, and is left out of
+        // the condition. `remove` only decodes them, and removes nothing.
         let mapping = &self.reading.mapping;
         let is_exact = operation == Operation::Delete
             || mapping.remove(&Metadata::of(self.reading.location()), &self.kept_row(kept)).is_ok();

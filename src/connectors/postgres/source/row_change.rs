@@ -24,6 +24,7 @@ pub(super) struct RowChange<'a> {
     pub(super) reading: &'a Reading<'a>,
     pub(super) relation: &'a Relation,
     pub(super) table: u32,
+    /// The meaning of the table's changes to the source, which decides whether this one is applied.
     pub(super) role: Role,
     pub(super) commit_lsn: u64,
     /// The number of the change in its transaction.
@@ -50,6 +51,7 @@ impl TupleChange for RowChange<'_> {
 
     fn insert(&self, new: &TupleData) -> Item {
         let row = self.relation.layout.tuple(new, None);
+        // After a rename, an older tuple has the field under its former name, so it becomes a dead letter.
         let decoded = match &self.relation.renamed {
             Some(field) => Err(predates(field)),
             None => self.reading.mapping.insert(&self.metadata(&self.id()), &row),
@@ -88,6 +90,7 @@ impl TupleChange for RowChange<'_> {
     fn key(&self, tuple: &TupleData, old: Option<&TupleData>) -> Option<Key> {
         let row = self.relation.layout.tuple(tuple, old);
         let id = self.id();
+        // Decoding a removal is the way to get only the key. Nothing is removed.
         self.reading.mapping.remove(&self.metadata(&id), &row).ok().map(|removal| removal.key)
     }
 

@@ -39,6 +39,7 @@ impl Domains {
     /// other user-defined type to text.
     fn resolve(&self, type_id: u32) -> Type {
         let bases = std::iter::successors(Some(type_id), |id| self.0.get(id).copied());
+        // No chain is longer than the number of domains, so the bound only guards against a cycle.
         bases.take(self.0.len() + 1).find_map(Type::from_oid).unwrap_or(Type::TEXT)
     }
 }
@@ -49,7 +50,7 @@ pub(super) struct Layout {
     /// For each input, the index of its column, and the number of steps of its path that the column's name
     /// takes up. The remaining steps lead into the value.
     by_input: Vec<Option<(usize, usize)>>,
-    /// The columns that a dead letter keeps for its retry.
+    /// The columns that a dead letter, the stored record of a row that was given up, keeps for its retry.
     pub(super) kept: Vec<usize>,
 }
 

@@ -46,9 +46,9 @@ pub(super) struct Scan {
 pub(super) struct Scanned(pub(super) SimpleQueryRow);
 
 impl Scan {
-    /// Copies the table into a cursor: any `limit` rows, or else all. For a map with rolling features, all
-    /// rows are sorted by event time. `guard` is another session, which cancels the copy if its lock holds up
-    /// the application.
+    /// Copies the table into a cursor: any `limit` rows, or else all. For a map with rolling features
+    /// (aggregates over earlier events), a full copy is sorted by event time. `guard` is another session,
+    /// which cancels the copy if its lock holds up the application.
     pub(super) async fn begin(
         server: &Server<'_>,
         guard: &Session,
@@ -56,6 +56,7 @@ impl Scan {
         limit: Option<usize>,
     ) -> Result<Self> {
         let session = server.connect().await?;
+        // A preview waits only briefly for its lock. For a full copy, 0 turns the timeout off.
         let (tail, lock_timeout_ms) = match limit {
             Some(limit) => (format!("LIMIT {limit}"), 3_000),
             None => (order(reading).unwrap_or_default(), 0),
@@ -123,6 +124,7 @@ impl Scanned {
 
     /// The row, in the layout of the table.
     pub(super) fn row<'a>(&'a self, layout: &'a Layout) -> Row<'a> {
+        // The first two columns are the OID and the flag for an oversized row.
         layout.row((2..self.0.len()).map(|column| self.text(column).map(str::as_bytes)))
     }
 

@@ -26,7 +26,7 @@ pub(super) async fn run(task: &SourceTask, session: &Session, seek: Seek) -> Res
     let reading = Reading::new(session, source).await?.ok_or_else(|| faults::no_table(source))?;
     check::table(session, &reading).await?;
 
-    // A stale task must not drop the slot of its successor.
+    // A node without its lease may have lost the source to another node, whose slot it must not drop.
     task.require_lease()?;
 
     let change = match seek {
@@ -80,7 +80,8 @@ async fn skip(task: &SourceTask, session: &Session, reading: &Reading<'_>) -> Re
     Ok(change)
 }
 
-/// Creates the slot, in place of an earlier one. Returns its stream and its baseline.
+/// Creates the slot, in place of an earlier one. Returns the identities of the splits for its stream and its
+/// baseline. `has_history` says whether the source begins with the table's rows.
 async fn new_stream(
     session: &Session,
     source: &SourceDefinition,

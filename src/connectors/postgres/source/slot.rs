@@ -80,7 +80,8 @@ impl<'a> Slot<'a> {
         publication::remove(self.session, self.source).await
     }
 
-    /// Terminates the process that holds the slot, which serves a stale task or one that is gone.
+    /// Terminates the walsender that holds the slot, if any. It serves an earlier task of this source, which
+    /// has been replaced or has died.
     pub(super) async fn evict(&self) -> Result<()> {
         const TERMINATE: &str = "SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots \
              WHERE slot_name = $1 AND active";

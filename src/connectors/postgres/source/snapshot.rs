@@ -2,9 +2,10 @@
 //! at its start, and for each *resync* after a change that its stream does not carry.
 //!
 //! A state map, in which each write replaces the row, takes all rows. A *sweep* then removes the source's
-//! rows that were not among them. In an event map, a row sets the labels of its stored event. If there is
-//! none, and the row cannot be one that has expired or was erased, it is loaded as *history*, without a
-//! decision: today's rules must not decide last month's payments.
+//! rows that were not among them. In an event map, a row is written once, and only its *labels* (columns
+//! whose values come later) change. There a row of the snapshot sets the labels of its stored event. If there
+//! is none, and the row cannot be one that has expired or was erased, it is loaded as *history*, without the
+//! decision that a live write gets: today's rules must not decide last month's payments.
 //!
 //! The snapshot is a *split* of the source, an ordered sequence of records whose offsets count the rows. An
 //! interrupted snapshot starts over in a new split. Each partition keeps a *watermark*, the last offset that
@@ -144,7 +145,7 @@ impl Snapshot {
     }
 }
 
-/// The way in which the old rows of a source's table become events.
+/// Whether the old rows of a source's table are loaded as history, or written like live rows.
 pub(super) fn kind(reading: &Reading<'_>) -> SnapshotKind {
     if reading.mapping.puts_events && !reading.source.entry.spec.live {
         SnapshotKind::History
@@ -178,6 +179,7 @@ pub(super) async fn run(
     }
     drop(writer);
 
+    // During a snapshot, the lag is the time since the source fell behind, even in an earlier attempt.
     task.status.set_lag(Lag::default());
     task.status.update(|observed| _ = observed.behind_since_us.get_or_insert(task.mono_us()));
     let began_at = earlier.began_at.or(task.now().known().ok());
@@ -330,6 +332,7 @@ impl Records<'_> {
         Some(row.item(
             Operation::Update,
             None,
+            // This offset lies between the row's own and that of the next row.
             Offset { major: self.count, minor: 1 },
             Ok(Some(Decoded { op: RecordOp::Keep, ..removal })),
         ))

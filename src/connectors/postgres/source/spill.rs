@@ -12,6 +12,7 @@ const MEMORY_BYTES: usize = 2 << 20;
 
 /// A buffer whose first records stay in memory, and whose later ones go to a temporary file.
 pub(super) struct SpillBuffer {
+    /// The directory for the temporary file.
     scratch: Scratch,
     memory: Vec<u8>,
     /// The file has a hole in place of `memory`, so positions are the same in both.

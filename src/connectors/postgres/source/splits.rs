@@ -24,6 +24,7 @@ pub(super) enum Identity {
     Baseline(Baseline),
 }
 
+/// The source's open splits, each with its parsed identity.
 fn all(task: &SourceTask) -> impl Iterator<Item = (SplitId, Split, Identity)> {
     task.source().splits.clone().into_iter().filter_map(|(id, split)| {
         serde_json::from_str(&split.identity).ok().map(|identity| (id, split, identity))

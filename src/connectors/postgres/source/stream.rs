@@ -8,7 +8,8 @@
 //! - `measure` publishes the source's lag.
 //! - `find_end` decides at which LSN (position in the WAL) the stream ends.
 //!
-//! A *member* is the source's table, one of its partitions or one of its children.
+//! A *member* is the source's table, one of its partitions or one of its children. A *resync* is a new
+//! snapshot of the table, which a change such as `TRUNCATE` calls for.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -72,7 +73,7 @@ pub(super) struct Stream<'a> {
     follower: &'a Follower<'a>,
     reading: &'a Reading<'a>,
     progress: Mutex<Progress>,
-    /// Wakes the reporter, for the server may be waiting for an answer.
+    /// Wakes `report` after a keepalive, since the server may be waiting for an answer.
     keepalive: Notify,
     /// The LSN after which the stream ends; `u64::MAX` until that is known.
     end: watch::Sender<u64>,
@@ -100,7 +101,8 @@ impl Stream<'_> {
         let slot = follower.slot();
         let reached = cursor.reached;
 
-        // A stale task must not take the slot from its successor.
+        // A node without its lease may have lost the source to another node, and must not take the slot from
+        // it.
         task.require_lease()?;
         slot.evict().await?;
         let (receiver, sender) = replication::start(
@@ -116,6 +118,8 @@ impl Stream<'_> {
         follower.verify(cursor).await?;
 
         let snapshot = splits::snapshot(task).map(|(.., snapshot)| snapshot);
+        // Two rows can have one key of the map if the table has children, or if the check warns that no index
+        // makes the key unique.
         let shares_keys =
             reading.has_children() || check::unique_key(follower.session, reading).await?.is_some();
         let limit = if let Until::Snapshot(overlap) = until { Some(overlap.clone()) } else { None };

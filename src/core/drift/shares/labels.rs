@@ -1,9 +1,9 @@
 //! The names under which drift monitoring counts a label, a column such as `is_fraud` whose value becomes
 //! known after its row was scored.
 //!
-//! Every label has a *rate*: the share of rows in which it is true, above 0 or a text. For a text that is not
-//! enough, because nothing tells which text is the positive one. So each distinct text, a *class*, also has a
-//! share of its own, with a name such as `verdict = fraud`.
+//! Every label has a *rate*: the share of rows in which its value is `true`, a number above 0, or any text.
+//! For texts that is not enough, because nothing tells which text is the positive one. So each distinct text,
+//! a *class*, also has a share of its own, with a name such as `verdict = fraud`.
 
 use std::collections::BTreeSet;
 

@@ -2,8 +2,9 @@
 //! certain rule decides, or that turn out to be fraud.
 //!
 //! These need no model and no histogram, and every write is counted. A [`SharePlan`] lists the shares of a
-//! binding. [`ShareWindows`] keeps their counts for live writes, and [`StoredShares`] counts them in stored
-//! rows. Each share is compared with a reference that the user has set, or else with the days before.
+//! *binding*, which attaches a model and decision rules to a map. [`ShareWindows`] keeps their counts for
+//! live writes, and [`StoredShares`] counts them in stored rows. Each share is compared with a reference that
+//! the user has set, or else with the days before.
 //!
 //! Labels need care, because they arrive days after their rows. Until they have had time to arrive, their
 //! rate is only a lower bound.
@@ -75,8 +76,8 @@ impl SharePlan {
     /// Turns numbers of writes into shares. `writes` has a number for each of the [`Decider::decisions`], or
     /// a single one if there are no rules.
     ///
-    /// Every share of the plan gets an entry, even without writes. Those of labels get only rows, because
-    /// their hits come later.
+    /// A share is a number of *hits* divided by a number of rows. Every share of the plan gets an entry, even
+    /// without writes. Those of labels get only rows, because their hits come later.
     pub fn count(&self, writes: &[u64]) -> ShareCounts {
         let mut counts = ShareCounts::default();
         if let Some(decider) = &self.decider {
@@ -161,13 +162,14 @@ fn compare_share(
     let Some(before) = before else { return drift };
     let Some(now) = now else { return drift };
 
-    // The rate of a label that has not settled may still rise. So it can show a rise, but not a fall.
+    // The rate of a label whose values have not had time to arrive (to settle) is a lower bound. So it can
+    // show a rise, but not a fall.
     let may_rise = kind == VariableKind::Label && settled.is_none();
     if may_rise && now.share() < before.share() {
         return drift;
     }
 
-    // The two bins of the PSI are the rows with and without a hit.
+    // The two bins of the population stability index (PSI) are the rows with and without a hit.
     let bins = [(before.hits, now.hits), (before.rows - before.hits, now.rows - now.hits)];
     drift.psi = Some(psi(bins.into_iter()));
     drift.fold_change = Some(fold_change(before, now, 1, BURST_ROWS));

@@ -3,7 +3,10 @@
 //!
 //! The rules are not run again: a row counts with the decision that it has stored. A share is a number of
 //! *hits*, divided by the rows that could have had it. The second number needs care, because the rows may
-//! have been decided by several revisions of the binding, with different rules.
+//! have been decided by several revisions of the map's rules.
+//!
+//! A *time-only* rule tests nothing but the time, such as the weekday. Its share changes by design, so its
+//! decisions are not counted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -59,7 +62,6 @@ impl<'a> StoredShares<'a> {
         let Some(outcome) = row.value(decider.column).as_str() else { return };
         let rule = decider.rule_column.and_then(|column| row.value(column).as_str());
 
-        // The share of a time-only rule, such as a test of the weekday, changes by design.
         if rule.is_some_and(|rule| plan.time_only.contains(rule_name(rule))) {
             return;
         }

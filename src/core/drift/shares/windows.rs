@@ -1,8 +1,9 @@
 //! The sliding windows in which a node counts the outcomes, rules and labels of live writes, for drift
 //! monitoring.
 //!
-//! Each share has a series of hourly counts, which is split into two windows. The *present* is the one that
-//! is judged. The *past* lies before it, and is its reference unless the user has set another.
+//! A *share* is the fraction of rows that have a certain outcome, rule or label: its *hits* divided by its
+//! rows. Each share has a series of hourly counts, which is split into two windows. The *present* is the one
+//! that is judged. The *past* lies before it, and is its reference unless the user has set another.
 //!
 //! A label, such as a chargeback, is counted when it arrives, which may be a week after its row. So labels
 //! have longer windows. Their rate is *settled* only once the node has counted for a whole present window.
@@ -16,7 +17,8 @@ use serde::{Deserialize, Serialize};
 use super::labels::{has_room, label_of};
 use crate::drift::windows::{HOUR_US, HOURS};
 
-/// The window for labels. It always includes a weekly file of chargebacks, even if the next is a day late.
+/// The window for labels: 8 days, since `HOURS` is the hours of a day. It always includes a weekly file of
+/// chargebacks, even if the next is a day late.
 const LABEL_HOURS: u64 = 8 * HOURS;
 
 /// The lengths of the two windows of a share, in hours.

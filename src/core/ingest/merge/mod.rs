@@ -1,9 +1,10 @@
 //! K-way merge of a source's splits by event time (protocol rule 99).
 //!
-//! A *split* is an ordered sequence of records, such as a Kafka partition or a file. Rolling features depend
-//! on the order of events, so reading one split ahead of the others would give wrong values. The caller
-//! pushes the records of each split into a [`Merge`], and pops them in the order of their keys. The order
-//! within each split is always kept.
+//! A *source* reads an external system into a map. A *split* is one ordered sequence of its records, such as
+//! a Kafka partition or a file. Rolling features, the aggregates over earlier events, depend on the order of
+//! events, so reading one split ahead of the others would give wrong values. The caller pushes the records of
+//! each split into a [`Merge`], and pops them in the order of their keys. The order within each split is
+//! always kept.
 //!
 //! An event may *pass*, that is leave the merge, only when no other split can have an earlier one:
 //!
@@ -24,8 +25,8 @@ use self::split::{Head, SplitQueue};
 
 /// A split is no longer waited for after this many idle waits in a row in which only other splits had events.
 const MAX_IDLE_WAITS: u64 = 100;
-/// The bytes that all splits together read ahead. Each gets an equal share as its chunk, within the following
-/// bounds.
+/// The bytes that all splits together read ahead. Each split reads a *chunk* at a time: an equal share of
+/// these bytes, within the two bounds below.
 const BUFFER_BYTES: usize = 2 << 20;
 const MIN_CHUNK_BYTES: usize = 8 << 10;
 const MAX_CHUNK_BYTES: usize = 256 << 10;

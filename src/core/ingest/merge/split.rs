@@ -30,11 +30,13 @@ pub(super) struct SplitQueue<K, T> {
     records: VecDeque<Held<K, T>>,
     /// The memory that the records take.
     bytes: usize,
+    /// Whether the split has, or may get, more records after the queued ones.
     pub(super) tail: Tail,
     /// The greatest key by which an event of this split has left the merge.
     frontier: Option<K>,
-    /// The merge's count of idle waits when the last event left, or when the split was opened. The merge
-    /// stops waiting for a split that falls too far behind that count.
+    /// The merge's count of *idle waits*, its brief waits for splits that are at their end, when the last
+    /// event left, or when the split was opened. The merge stops waiting for a split that falls too far
+    /// behind that count.
     last_wait: u64,
 }
 

@@ -17,7 +17,8 @@
 //! - A record that cannot be decoded, or that its partition refuses, is stored as a *dead letter*. Nothing is
 //!   sent until that is committed, so no watermark passes a record that is stored nowhere.
 //!
-//! The lanes are independent, unless the order of records across partitions matters: see [`rounds`].
+//! The lanes are independent, unless the order of records across partitions matters. The reader then sends in
+//! *rounds*, each with the oldest records of all lanes: see [`rounds`].
 
 mod rounds;
 
@@ -127,7 +128,7 @@ struct Lane<P> {
     queue: VecDeque<Box<Queued<P>>>,
     state: LaneState,
     /// Whether the next batch must have a range of every split, even of those without records for this
-    /// partition.
+    /// partition. Such a batch lets the partition's watermarks [catch up](SourceReader::catch_up).
     is_lagging: bool,
     /// Whether a split was closed since the last batch, so that the queue may have records to drop.
     has_closed_split: bool,
@@ -136,7 +137,8 @@ struct Lane<P> {
     verified_us: u64,
     /// The number of failed batches in a row.
     failures: u32,
-    /// The number of records at the front of the queue that are in the present round, and are not sent yet.
+    /// The number of records at the front of the queue that are in the present [round](rounds), and are not
+    /// sent yet. This is unrelated to [`SourceReader::released`].
     round_records: usize,
 }
 
@@ -157,7 +159,8 @@ impl<P> Lane<P> {
 
         let mut records = Vec::with_capacity(count);
         for queued in self.queue.range_mut(..count) {
-            // The ranks that a record has in its round are valid for one attempt only, so they are moved out.
+            // A record's ranks, its places among the records of its round, are valid for one attempt only, so
+            // they are moved out.
             let ranks = std::mem::take(&mut queued.record.ranks);
             records.push(SourceRecord { ranks, ..queued.record.clone() });
         }
@@ -236,7 +239,8 @@ impl SourceReader {
     /// The interval at which to call [`catch_up`](Self::catch_up), in microseconds. It bounds how much a new
     /// reader has to read again.
     pub const CATCH_UP_US: u64 = 10_000_000;
-    /// The most records in a round, which are sent together. A worker takes its share of them in one tick.
+    /// The most records in a round, which are sent together. A worker thread handles its share of them at
+    /// once.
     pub const ROUND_RECORDS: usize = 1024;
     /// The bytes at which a round is full.
     pub const ROUND_BYTES: usize = 1 << 20;
@@ -391,8 +395,8 @@ impl<P: Payload> SourceReader<P> {
         }
     }
 
-    /// Tells the reader cluster time, from which its records get their admission times. Call it before taking
-    /// the batches that are due.
+    /// Tells the reader cluster time. Its records get their *admission times* from it, by which a later
+    /// backfill repeats their order. Call it before taking the batches that are due.
     pub fn set_time(&mut self, now: Now) {
         if let Some(now_us) = now.cluster_us() {
             self.rounds.date_new_records(&mut self.lanes, self.pushed, now_us);

@@ -1,15 +1,15 @@
-//! Keeps the order of a source's records across partitions, where they share the windows of other entities
-//! (protocol rule 93).
+//! Keeps the order of a source connector's records across partitions, where their rolling features depend on
+//! that order (protocol rule 93).
 //!
 //! The reader has a *lane*, a queue of records, for each partition, and normally sends from each at its own
-//! pace. But two payments of different cards may be in different lanes, and still count in the window state
-//! of the same merchant. Their features then depend on which gets there first. So once such records occur,
-//! the reader sends in *rounds*.
+//! pace. But two payments of different cards may be in different lanes, and still count in the same
+//! merchant's *window state*, the summary of its events from which features are read. Their features then
+//! depend on which gets there first. So once such records occur, the reader sends in *rounds*.
 //!
 //! A round has the oldest records of all lanes. Like the rows in a client's batch, those that share a window
 //! state get *ranks*, and the partition of that state serves them in that order. The next round begins when
-//! all batches of this one are answered. A label gets no rank, so a record with a true one ends its round:
-//! the later records then count it.
+//! all batches of this one are answered. A *label*, such as `is_fraud`, may be counted by windows too, but
+//! gets no rank. So a record whose label is true ends its round, and the later records then count it.
 //!
 //! The partitions admit the records in any order. So the reader also gives them their *admission times*, by
 //! which a later backfill repeats its order (protocol rule 67). It does that even without rounds, because
@@ -61,7 +61,7 @@ impl RecordEvent {
     }
 }
 
-/// Whether a packed row has a true label that the windows of some section count.
+/// Whether a packed row has a true label that the windows of some other entity count.
 fn has_counted_label(map: &MapView, row: &[u8]) -> bool {
     let Some(enricher) = &map.enricher else { return false };
     let Some(schema) = map.map.schema() else { return false };

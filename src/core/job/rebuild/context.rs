@@ -1,10 +1,11 @@
-//! Collects the events for a rebuild of the window states of *sections*: the windows that a map keeps for
+//! Collects the events for a rebuild, which computes *window states*, the summaries of an entity's events,
+//! again from the stored rows. This module handles those of *sections*: the windows that a map keeps for
 //! other entities than its own, such as the merchant of a card payment.
 //!
 //! The rows with events for such a window state are spread over all partitions, and each partition delivers
-//! them from its outbox, asynchronously. The caller has already opened a *journal* at the window states'
-//! primaries, which records every event that is delivered from then on. This module then pulls the events
-//! from the rows of all partitions.
+//! them asynchronously from a queue, its *outbox*. The caller has already opened a *journal* at the window
+//! states' primaries, which records every event that is delivered from then on. This module then pulls the
+//! events from the rows of all partitions.
 //!
 //! So each event is in the pulled rows, in the journal, or in both, where it is recognized and counted once.
 //! Or it is delivered after the rebuilt state was swapped in, and is in neither (protocol rule 91).
@@ -44,7 +45,7 @@ pub(super) async fn collect(
         check_unexpired(pass, source).await?;
 
         // A pulled event may still be in that partition's outbox. If it were delivered after the swap, it
-        // would count twice.
+        // would count twice. So wait until all that is committed there has been delivered.
         if !Mutant::RebuildOvertakesDeliveries.is_on() {
             let committed = barrier(pass, source, Barrier::Committed).await?;
             barrier(pass, source, Barrier::Delivered(committed)).await?;

@@ -12,8 +12,8 @@
 //!    result in.
 //!
 //! If the streams exceed the memory budget, these steps are repeated for one range of entities after the
-//! other. A backfill uses the same steps for the series that were added, and a verification uses the first
-//! two.
+//! other. A backfill uses the same steps for the *series* (the parts of a window state) of features that were
+//! added, and a verification uses the first two.
 
 mod context;
 mod rolling;
@@ -39,8 +39,8 @@ pub(super) async fn rebuild(pass: &Pass, open: &[PartitionId]) -> Result<()> {
         return Err(Error::internal("the job is no rebuild"));
     };
 
-    // One stage rebuilds the map's own entity, whose window states go by the map's id, and the other one the
-    // sections.
+    // One stage rebuilds the window states of the map's own entity, which go by the map's id. The other stage
+    // rebuilds those of the sections, which have ids of their own.
     let mut scope = scope.clone();
     if pass.job.stage == JobStage::RebuildRolling {
         scope.ids.retain(|id| *id == pass.job.map);
@@ -199,8 +199,9 @@ async fn check_unexpired(pass: &Pass, source: PartitionId) -> Result<()> {
     Ok(())
 }
 
-/// Returns the report that fails a rebuild if any row was refused, because the rebuilt states would lack its
-/// event. A forced rebuild and a backfill go on without such rows.
+/// Returns the report that fails a rebuild if any row was *refused*, which means that no event could be
+/// derived from it. The rebuilt states would lack that event. A forced rebuild and a backfill go on without
+/// such rows.
 fn failure_for_refusals(pass: &Pass, part: &JobPart) -> Option<JobPart> {
     let is_strict = matches!(pass.job.task, JobTask::Rebuild { force: false, .. });
     if !is_strict || part.tally.refused == 0 {

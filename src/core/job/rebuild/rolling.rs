@@ -1,4 +1,5 @@
-//! Collects the events for a rebuild of the window states of a map's own entity, such as the card of a
+//! Collects the events for a rebuild, which computes *window states*, the summaries of an entity's events,
+//! again from the stored rows. This module handles those of a map's own entity, such as the card of a
 //! payment.
 //!
 //! The caller has already opened a *journal*, in which the primary records the events that it appends from
@@ -30,8 +31,8 @@ use crate::{
     store::Record,
 };
 
-/// Adds to `streams` the events of the rows that were created before the journal was `opened`. Returns the
-/// counts of those rows.
+/// Adds the events of the rows that were created before the journal was `opened` to `streams`, which has a
+/// list of events for each window state. Returns the counts of those rows.
 pub(super) async fn collect(
     target: &Target<'_>,
     opened: BarrierPosition,
@@ -76,7 +77,8 @@ pub(super) async fn collect(
         slice.spend(steps.spent()).await;
     }
 
-    // All rows are evaluated again for each range of entities, so only the last range reports the failures.
+    // If the events exceed the memory budget, this function is called once for each range of entities, and
+    // evaluates all rows each time. So only the last range reports the failures.
     let is_last_range = streams.hashes().contains(&u64::MAX);
     for (column, count) in failures {
         let feature = &plan.schema.columns()[column].name;

@@ -1,4 +1,5 @@
-//! Decides which values a stored row takes from a replay, and builds the amendment that stores them.
+//! Decides which values a stored row takes from a replay, and builds the *amendment*, a job's change to a
+//! row, that stores them.
 //!
 //! A replay computes the features that old rows would have been served. A row has three kinds of them: the
 //! *rolling* features of the map's own entity, the *windows* of other entities, and *lookups*, which copy
@@ -6,7 +7,8 @@
 //!
 //! With [`ReplayMode::Fill`], a row takes only what it lacks: features that were added after it, or its whole
 //! context if it was loaded as history and has the status `pending`. Values that were served stay, and so do
-//! the nulls of reads that were missed. With [`ReplayMode::Recompute`], all windows are replaced.
+//! the nulls of a *missed* read, a section that could not be read when the row was written. With
+//! [`ReplayMode::Recompute`], all windows are replaced.
 //!
 //! [`Gaps`] makes that choice for one row. The replay asks it what to compute, and [`amend`] what to store.
 
@@ -226,7 +228,8 @@ pub(super) fn amend(
     let filled = editor.finish()?;
 
     // Computed columns and scores follow the new values. If a value that was copied from another row is
-    // replaced, all that quotes it goes too, because no erasure could find that any more.
+    // replaced, the values that quote it are dropped too: an erasure of that other row could no longer find
+    // them.
     let mut incidents = Vec::new();
     let after = with_features(view, record, &filled, mode, &mut incidents)?;
     let mut after = view.without_untraceable(gaps.row, after)?;

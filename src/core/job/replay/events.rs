@@ -56,7 +56,7 @@ pub(in crate::job) fn event_time(plan: &Plan, row: RowRef<'_>, now: Timestamp) -
 }
 
 /// Returns the place of a stored row in the order in which the events of the map's own entity have arrived:
-/// the seq of its first write.
+/// the log sequence number of its first write.
 ///
 /// The rows from before the map had `[rolling]` were written in no meaningful order. They share the first
 /// place, and so follow each other by event time.
@@ -137,8 +137,9 @@ pub(in crate::job) enum Wanted {
     Ready(SchemaId),
     /// For a rebuild: the events for the window states in `scope` that the partitions `targets` hold.
     ///
-    /// Each row gives only the series that it has sent already. A backfill may yet send the others, which
-    /// would then count twice. `level` is the version of the map's definition that the job has.
+    /// Each row gives only the series that it has already sent to the live window states. A backfill may yet
+    /// send the others, which would then count twice. `level` is the version of the map's definition that the
+    /// job has.
     Sent { scope: RebuildScope, targets: BTreeSet<PartitionId>, level: SchemaId },
 }
 
@@ -169,7 +170,8 @@ pub struct EventPage {
     refusal: Option<String>,
 }
 
-/// Adds the `wanted` events of a partition to `streams`, and returns the counts of its rows.
+/// Adds the `wanted` events of a partition to `streams`, which has a list of events for each window state.
+/// Returns the counts of the partition's rows.
 pub(in crate::job) async fn pull(
     pass: &Pass,
     partition: PartitionId,

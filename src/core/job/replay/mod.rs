@@ -32,8 +32,9 @@ use crate::{partition::ReplayMode, store::Record};
 /// the rows get them later.
 const SCORES_STALL_US: u64 = 15_000_000;
 
-/// Replays as many of the `open` partitions as fit the memory budget, and reports each when it is finished. A
-/// later pass takes the others.
+/// Replays as many of the `open` partitions, those that have not finished this stage, as fit the memory
+/// budget. It reports each when it is finished. A later pass, the next attempt at the stage, takes the
+/// others.
 pub(super) async fn replay(pass: &Pass, open: &[PartitionId]) -> Result<()> {
     let mode = if pass.job.recomputes() { ReplayMode::Recompute } else { ReplayMode::Fill };
     let mut replay = WindowReplay::new(pass.map()?.clone(), mode, pass.budget)?;

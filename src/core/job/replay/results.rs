@@ -1,4 +1,5 @@
-//! Stores the results of a replay in the rows of one partition.
+//! Stores the results of a replay in the rows of one partition. A *replay* is the stage of a backfill that
+//! computes the features which old rows lack.
 //!
 //! The replay has computed the windows that each row would have been served. Still missing are the *static
 //! lookups*: copies of columns from other maps, whose present values also hold for old rows. This module
@@ -69,7 +70,7 @@ struct Batch<'a> {
     rows: Vec<ReplayedRow>,
     /// The rows of other maps that are yet to be read, in the order of `rows`.
     wanted: Vec<WantedRow>,
-    /// For each entry of `wanted`, the index of the row that needs it, and the section of that lookup.
+    /// For each entry of `wanted`, the index of the row that needs it, and the definition of that lookup.
     readers: Vec<(usize, &'a Section)>,
 }
 

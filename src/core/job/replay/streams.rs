@@ -1,4 +1,5 @@
-//! Groups the reads and events of a replay or a rebuild by window state, within a memory budget.
+//! Groups reads and events by window state, within a memory budget. Two kinds of jobs need that: a *replay*,
+//! which computes the features of stored rows, and a *rebuild*, which computes the live window states again.
 //!
 //! A *window state* is the summary of one entity's events. Its [`Stream`] lists what happens to it: events,
 //! which are folded in, and reads, at which a row takes its features.

@@ -7,8 +7,8 @@
 //! *stream* of each of its window states, and a stream is folded with the code of the live path.
 //!
 //! The items are folded in the order in which the grid came to know them. So a row counts no event or label
-//! that arrived after it, and a row that was too late gets no values. A recompute folds by event time
-//! instead.
+//! that arrived after it, and a row that was too late gets no values. A *recompute*, which replaces the
+//! values that rows were served, folds by event time instead.
 //!
 //! The events of expired rows are in no stream. The *horizon* is the latest event time among those rows. A
 //! value whose window reaches back to it might be too low, and is left missing.
@@ -48,8 +48,8 @@ pub(crate) struct WindowReplay {
     mode: ReplayMode,
     /// Cluster time when the last partition was read.
     now: Timestamp,
-    /// The packed row from which the values of every row start. It has the values of sections whose keys are
-    /// null, which stay if the row reads nothing there.
+    /// The packed row from which the values of every row start. It has the values that a section gives a row
+    /// whose key for it is null. They stay if the row reads nothing there.
     blank: Vec<u8>,
     /// The rows of all added partitions, one partition after the other.
     rows: Vec<ReplayedRow>,
@@ -151,7 +151,7 @@ impl WindowReplay {
         record: &Record,
         barrier: RowVersion,
     ) -> Option<std::result::Result<Vec<u8>, Box<Error>>> {
-        // A row without gaps takes no values.
+        // A row without gaps, the values that it lacks or that a recompute replaces, takes no values.
         let gaps = Gaps::of(&self.view, self.mode, record).transpose()?;
 
         // Nor does a row that was created after the barrier. It may have counted events that were written to
@@ -292,7 +292,7 @@ impl WindowReplay {
         let key = Key::from_packed(record.key())?;
         let row = RowRef::trusted(&self.schema, record.value())?;
 
-        // Failures of `where` are ignored here: the row's write or the seed has counted them.
+        // Failures of `where` are ignored here: they were counted when the row first sent its events.
         let ready = SchemaId(0)..view.map.enrichment.ready;
         for event in section_events(view, (&key, row), steps, ready, self.now, &mut drop)? {
             self.streams.add_event(&StreamEvent::of_section(view, (&key, row), event)?);
@@ -321,8 +321,8 @@ impl WindowReplay {
         let mut streams = self.streams.drain();
         for (&StreamId(id, _), stream) in &mut streams {
             let Some((_, plan)) = self.view.plans().find(|(plan_id, _)| *plan_id == id) else { continue };
-            // The events for the map's own entity have all its series, and those for a section only the ready
-            // ones.
+            // A *series* is the part of a window state for one aggregated value. The events for the map's own
+            // entity have all its series, and those for a section only the ones that are ready to be served.
             let ready_series = if id == self.view.map.id {
                 usize::MAX
             } else {

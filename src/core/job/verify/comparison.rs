@@ -28,7 +28,7 @@ use crate::{job::replay::streams::StreamId, partition::MapView};
 /// The relative error that the order of additions may cause.
 const ROUNDING: f64 = 1e-9;
 /// The largest share by which an approximate count or sum may be off. Beyond it the values differ, because
-/// the inexact edge is only 1/48 of its window.
+/// the uncertain stretch at a window's old edge is only 1/48 of the window.
 const MAX_APPROXIMATION: f64 = 0.25;
 /// From this many values on, `distinct` is an estimate.
 const ESTIMATED_DISTINCT: f64 = 512.0;
@@ -148,7 +148,8 @@ impl EventTimes {
     }
 }
 
-/// The features that are not retired, by the id of the map or of the section that keeps their window states.
+/// The features that are not retired, by the id under which their window states are kept: that of the map, or
+/// of a *section*, the windows of another entity.
 pub(super) fn feature_columns(view: &MapView) -> BTreeMap<MapId, Vec<FeatureColumn<'_>>> {
     let mut by_id = BTreeMap::new();
     for (id, plan) in view.plans() {

@@ -1,9 +1,10 @@
 //! The first stage of a verification: checks that the features stored in rows are those that a backfill would
 //! compute for them.
 //!
-//! It replays the events of a sample of the entities, in the order in which they became known. The events of
-//! one entity and the reads of its rows form a *stream*. For each read, the recomputed features are compared
-//! with those in the row. Nothing is written: the differences go into the job's report.
+//! A *rolling feature* is an aggregate over the earlier events of a row's entity, such as a card. The stage
+//! replays the events of a sample of the entities, in the order in which they became known. The events of one
+//! entity and the reads of its rows form a *stream*. For each read, the recomputed features are compared with
+//! those in the row. Nothing is written: the differences go into the job's report.
 
 use embergrid_base::row::{CORRECTED, RowRef, Scalar};
 use embergrid_catalog::JobPart;
@@ -26,8 +27,8 @@ use crate::{
     partition::Barrier,
 };
 
-/// Verifies as many of the `open` partitions as fit the memory budget, and reports them. A later pass takes
-/// the others.
+/// Verifies as many of the `open` partitions, those that have not finished this stage, as fit the memory
+/// budget, and reports them. A later pass takes the others.
 pub(in crate::job) async fn verify(pass: &Pass, open: &[PartitionId]) -> Result<()> {
     let view = pass.map()?;
     let mut replay = WindowReplay::of_sample(view.clone(), sampled_hashes(pass)?, pass.budget)?;
@@ -47,7 +48,8 @@ pub(in crate::job) async fn verify(pass: &Pass, open: &[PartitionId]) -> Result<
         }
     }
 
-    // Count the rows of each partition for its report, and note how many of them a correction has changed.
+    // Count the rows of each partition for its report, and note how many of them a user has corrected since
+    // their first write.
     let RowCheck { outcomes, mut slice } = check;
     let mut findings = outcomes.into_findings();
     let schema = replay.schema().clone();

@@ -34,7 +34,8 @@ use crate::{
     store::Record,
 };
 
-/// Compares the window states in all `open` partitions, and reports those partitions.
+/// Compares the window states in all `open` partitions, those that have not finished this stage, and reports
+/// those partitions.
 pub(in crate::job) async fn verify(pass: &Pass, open: &[PartitionId]) -> Result<()> {
     let view = pass.map()?;
     let mut features = feature_columns(view);
@@ -138,7 +139,8 @@ impl<'a> StateCheck<'a> {
         Ok(())
     }
 
-    /// Rebuilds a window state from each stream of one partition, and compares them in batches.
+    /// Rebuilds a window state from each *stream*, the events that were read for one entity, in one
+    /// partition. It compares them in batches.
     async fn compare_streams(
         &mut self,
         target: &Target<'_>,
@@ -176,8 +178,8 @@ impl<'a> StateCheck<'a> {
         mut batch: Vec<Rebuilt<'_>>,
     ) -> Result<()> {
         // The reply waits until the journalled events are committed, so the live states have them. Nothing
-        // slow happens until the second reading: the fewer events it has, the fewer states there are that a
-        // wrong live one could match.
+        // slow happens before the second reading, because each event that arrives in between adds a prefix
+        // that a wrong live state could match by chance.
         let before = read_journal(target, journal, &batch).await?;
         let mut live_states = Vec::new();
         for (rebuilt, reading) in batch.iter_mut().zip(&before) {
@@ -218,7 +220,7 @@ impl<'a> StateCheck<'a> {
         let later = unseen(&after.events, None, layout);
 
         // Both states are read at the time of the entity's last event, when its windows hold the most. That
-        // event may be the reversal of a label.
+        // event may be a reversal, which takes a label back.
         let mut times = EventTimes::new(target.map, horizon.is_some());
         let mut last_time = live.newest();
         for event in pulled.items().map(|(.., event)| event).chain(earlier.iter().chain(&later).copied()) {

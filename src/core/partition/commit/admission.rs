@@ -49,8 +49,8 @@ impl Admission {
         Admission { ops: 0, bytes: 0, max_ops: limits.ops, max_bytes: limits.op_bytes }
     }
 
-    /// Refuses an operation that would exceed the limits. An idle partition admits any operation, or one that
-    /// is larger than the limit could never run.
+    /// Refuses an operation that would exceed the limits. An idle partition admits any operation, because
+    /// otherwise one that is larger than the limit could never run.
     pub(crate) fn check(&self, cost: Cost) -> Result<(), Error> {
         let fits = self.ops < self.max_ops && self.bytes.saturating_add(cost.bytes) <= self.max_bytes;
         if fits || self.ops == 0 {

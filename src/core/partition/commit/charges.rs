@@ -5,7 +5,8 @@
 //! of that accounting.
 //!
 //! A row is charged when its entry is appended, so that a slow backup does not let the map overshoot its
-//! limit. Window states are charged at the commit, because their size is known only then.
+//! limit. Window states, the stored summaries of events from which rolling features are read, are charged at
+//! the commit, because their size is known only then.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -63,7 +64,7 @@ impl Drop for Charge {
 }
 
 impl Charges {
-    /// Joins the pools of a catalog version, and leaves all others.
+    /// Switches to another catalog version, `view`: joins the pools of its maps, and leaves all others.
     pub(crate) fn cut_over(&mut self, view: &View, env: &ReplicaEnv, state: &ReplicaState) {
         self.0.retain(|map, charge| {
             view.memory_pools.get(map).is_some_and(|pool| Arc::ptr_eq(pool, &charge.pool))

@@ -1,8 +1,8 @@
 //! The rows of latest maps: every change of one is made here (protocol rule 101).
 //!
-//! A *latest map* is a read-only map with one row for each entity of an event map, its *parent*. That row
-//! *shows* the entity's newest event, such as a card's last payment. Both rows are in the same partition, and
-//! change in the same log entry.
+//! A *latest map* is a read-only map with one row for each entity (such as a card) of its *parent*, a map
+//! whose rows are events. That row *shows* the entity's newest event, such as the card's last payment. Both
+//! rows are in the same partition, and change in the same log entry.
 //!
 //! A latest row has the version with which its event was created, which identifies that event among the
 //! others of the entity.
@@ -144,7 +144,8 @@ impl LogWriter<'_> {
     }
 }
 
-/// Packs the latest row that shows a row of the parent. It is shorter than that row, and so never too long.
+/// Packs the latest row that shows a row of the parent, with `silent` as the value of its column of that
+/// name. It is shorter than the parent's row, and so never too long.
 fn project(parent: &MapView, row: &Record, silent: Scalar<'_>) -> Option<Vec<u8>> {
     let row = RowRef::trusted(parent.map.schema()?, row.value()).ok()?;
     parent.latest.as_ref()?.project(row, silent).ok()

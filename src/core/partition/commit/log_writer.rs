@@ -5,8 +5,9 @@
 //! 1. [`LogWriter::append`] gives the entry the next sequence number (*seq*), hands it to the disk, and adds
 //!    it to the *tail*, the uncommitted end of the log. Replication sends it to the other replicas from
 //!    there.
-//! 2. [`LogWriter::advance`] commits it once the local disk and every replica of the in-sync set have it
-//!    (protocol rule 8). Only then is it applied to the store, and are its replies sent.
+//! 2. [`LogWriter::advance`] commits it once the local disk and every replica of the in-sync set (those that
+//!    may be promoted) have it (protocol rule 8). Only then is it applied to the store, and its replies are
+//!    sent.
 //!
 //! So readers of the store never see a change that a failover could still drop. Later writes must build on
 //! uncommitted changes, though. They read rows through [`LogWriter::latest`], and everything else from the
@@ -75,7 +76,7 @@ pub(crate) struct LogHead {
     pub(crate) catalog: CatalogVersion,
     /// The replies that wait for uncommitted entries, and an index of their rows.
     pub(crate) uncommitted: UncommittedEntries,
-    /// The definitions of window states in effect.
+    /// The definitions in effect of the window states, the stored summaries of each entity's events.
     pub(crate) definitions: Definitions,
     /// The window states with uncommitted changes.
     pub(crate) entities: UncommittedEntities,
@@ -144,10 +145,10 @@ impl LogWriter<'_> {
         self.head.partition_time(self.env.now.wall)
     }
 
-    /// Keeps the start of serving from lying in the future after partition time was set back.
+    /// Moves the time at which this primary began to serve back, if partition time was set back before it.
     ///
-    /// A row whose expiry time is before that start is *overdue*, and cannot be read. Without this, rows
-    /// would count as overdue that are not even due yet.
+    /// A row whose expiry time is before that start is *overdue*, and cannot be read. If the start lay in the
+    /// future, rows would count as overdue that are not even due yet.
     pub(crate) fn follow_time_back(&mut self) {
         let now = self.partition_time();
         if now < self.state.store.serving_since() {
@@ -386,8 +387,9 @@ impl LogWriter<'_> {
                 let entity = change.record().key();
                 admitted = self.head.entities.commit(*map, entity);
 
-                // The window states of a context section get their events from other partitions, which have
-                // announced them in advance. From now on the store counts them (rule 92).
+                // A context section has windows over another entity than the row's own, such as a payment's
+                // merchant. Its events come from other partitions, which have announced them in advance. From
+                // now on the store counts them (rule 92).
                 let is_section = *map != map.owner();
                 if is_section {
                     self.maintenance.in_flight.announced.commit(*map, entity, seq, &self.head.definitions);
@@ -471,7 +473,8 @@ impl LogWriter<'_> {
                 self.maintenance.reasons.keep_maps(|map| !cutover.drops(map));
                 self.maintenance.sweeps.keep_maps(|map| !cutover.drops(map));
             }
-            // Every record of a source raises a watermark, which is a row without scores or reasons.
+            // Every record of a source connector stores its offset in this hidden table, whose rows have no
+            // scores or reasons to follow up.
             Change::Put { map: MapId::WATERMARKS, .. } => {}
             _ => {
                 if let Some((map, old, new)) = change.row() {

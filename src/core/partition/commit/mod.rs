@@ -7,7 +7,8 @@
 //! - `entities` has the window states of rolling features as they will be after the commit.
 //! - `admission` and `charges` count them against the limits of the partition and of each map.
 //!
-//! `latest` and `positions` build further changes that commit in one entry with a row.
+//! `latest` and `positions` build further changes that commit in one entry with a row: the copy of an
+//! entity's newest event, and the progress of a source or a job.
 
 pub(super) mod admission;
 pub(super) mod charges;

@@ -1,9 +1,9 @@
 //! Reads and raises [positions](crate::partition::replica::positions) at the primary.
 //!
-//! A *position* records progress, and only ever rises: the last applied offset of a source's split, the last
-//! key that an update job has visited, or the last event that another partition has delivered. It is a row of
-//! a hidden table, and changes in the same log entry as the rows that it counts. So after a failover, the new
-//! primary knows exactly which work is done.
+//! A *position* records progress, and only ever rises: the last applied offset of a source's split (such as a
+//! Kafka topic partition), the last key that an update job has visited, or the last event that another
+//! partition has delivered. It is a row of a hidden table, and changes in the same log entry as the rows that
+//! it counts. So after a failover, the new primary knows exactly which work is done.
 
 use embergrid_types::{JobId, MapId, RowVersion, SplitId};
 

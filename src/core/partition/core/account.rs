@@ -21,7 +21,7 @@ pub struct Account {
     pub rows: u64,
     /// Its events that wait for their delivery to other partitions.
     pub backlog: Backlog,
-    /// The number of its scores that wait for their reasons.
+    /// The number of its scores that wait for their reasons, the features that explain them.
     pub pending_reasons: u64,
     /// Whether its replicas hold different rows, with no majority on the primary's side.
     pub differs: bool,

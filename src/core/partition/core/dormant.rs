@@ -37,8 +37,8 @@ impl Dormant {
         Dormant { state: ReplicaState::new(start, Writer::new(JoinId::NOBODY, Epoch(0), seed), limits) }
     }
 
-    /// Loads the parts of a snapshot, in the way in which a learner receives its copy. Returns `None` if a
-    /// part is missing, or the rows do not match the checksum in the last part.
+    /// Loads the parts of a snapshot, in the way in which a learner (a new replica) receives its copy.
+    /// Returns `None` if a part is missing, or the rows do not match the checksum in the last part.
     pub fn load(mut parts: impl Iterator<Item = Part>, limits: &Limits, seed: u64) -> Option<Self> {
         let Dormant { mut state } = Dormant::empty(Position::default(), limits, seed);
         let mut receiver = Receiver::begin(Epoch(0), 0, parts.next()?, &mut state, limits)?;
@@ -101,7 +101,8 @@ impl Dormant {
         self.state.log.catalog()
     }
 
-    /// The catalog version of the last purge that the copy has applied.
+    /// The catalog version of the last purge, the deletion of logs that hold erased rows, that the copy has
+    /// applied.
     pub fn purged(&self) -> CatalogVersion {
         self.state.purge.enforced()
     }

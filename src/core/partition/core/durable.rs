@@ -29,8 +29,9 @@ impl Core {
     /// A replica that logs its entries to disk.
     ///
     /// It starts from `kept`, which is a copy of the configuration's generation, or the copy whose rows that
-    /// generation has inherited. Without one, it starts empty. It does not serve before `granted_until_us`,
-    /// by when all leases have run out that an earlier process may have granted.
+    /// generation has inherited. (A new generation begins when a partition is reset or recovered.) Without
+    /// one, it starts empty. It does not serve before `granted_until_us`, by when all leases have run out
+    /// that an earlier process may have granted.
     pub fn durable(setup: Setup, kept: Option<Dormant>, granted_until_us: u64) -> Self {
         let mut state = match kept {
             Some(Dormant { state }) => resume_state(state, &setup),
@@ -38,8 +39,8 @@ impl Core {
         };
         state.log.set_limits(&setup.limits);
 
-        // A learner is verified by the checksum at the end of its fill. In the first epoch, no replica has
-        // restarted yet.
+        // A learner, a new replica, is verified by the checksum at the end of its *fill*, the transfer of its
+        // copy. In the first epoch, no replica has restarted yet.
         let is_learner = RoleKind::of(&setup.configuration, setup.me) == RoleKind::Learner;
         state.is_verified =
             is_learner || setup.configuration.epoch == Epoch(1) || Mutant::TrustsOwnDisk.is_on();

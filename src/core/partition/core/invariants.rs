@@ -22,8 +22,8 @@ impl Core {
         let checksum = self.checksum();
         step(self);
 
-        // Committed state changes only by further commits. A learner is exempt, because it replaces its state
-        // by a copy.
+        // Committed state changes only by further commits. A learner, a replica that is being added, is
+        // exempt, because it replaces its state by a copy of the primary's.
         if role != RoleKind::Learner {
             assert!(self.position().seq >= committed.seq, "a committed entry was dropped");
             assert!(

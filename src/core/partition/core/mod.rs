@@ -101,6 +101,7 @@ impl Core {
     /// An empty replica that keeps nothing on disk.
     pub fn new(setup: Setup) -> Self {
         let state = setup.empty_state();
+        // A new replica has granted no lease yet, so `granted_until_us` is 0.
         let mut core = Core::with_state(setup, state, 0);
         if let Some(mut primary) = core.primary() {
             // There is nothing to commit and no previous primary, so this has no effects.
@@ -144,7 +145,7 @@ impl Core {
         Core { env, state, role }
     }
 
-    /// Sets the budget in which writes reserve their long looked-up values.
+    /// Sets the memory budget in which writes reserve the long values that they look up in other maps.
     pub(crate) fn set_lookup_memory(&mut self, memory: Option<Arc<dyn LookupMemory>>) {
         self.env.lookup_memory = memory;
     }
@@ -340,8 +341,8 @@ impl Core {
         matches!(&self.role, Role::Primary(primary) if primary.phase == Phase::Serving)
     }
 
-    /// A reader of the committed rows. It works only under a lease, and only for the primary's present
-    /// tenure, so ask for a new one after every [`Input::Configuration`].
+    /// A reader of the committed rows. It works only under a lease, and only while this replica stays the
+    /// primary without interruption, so ask for a new one after every [`Input::Configuration`].
     pub fn reader(&self) -> Reader {
         self.state.store.reader()
     }

@@ -27,7 +27,7 @@ use crate::{
 pub enum PrefetchStep<'a> {
     /// A client's write.
     Request(&'a Request),
-    /// The arrival of the scores for a ticket.
+    /// The arrival of the scores that a write has requested under this ticket.
     Scores(Ticket),
     /// The commit of the entry at a seq.
     Commit(Seq),
@@ -100,8 +100,8 @@ impl Core {
         match step {
             PrefetchStep::Request(request) => {
                 visit(request.map, request.key.packed());
-                // A key with an affinity may be that of an event, which updates the window state of its
-                // entity.
+                // A key with an affinity names an entity, such as a card. Its row may be an event, which
+                // updates the summary of that entity's events (its window state).
                 if request.key.affinity().is_some()
                     && let Ok(entity) = entity_of(&request.key)
                 {
@@ -128,12 +128,14 @@ impl Core {
             return Some(entry.answered.as_ref()?.id.session);
         }
 
-        // A backup keeps the entries from a link packed.
+        // The entry is not among the unpacked ones. A backup keeps those that a link has streamed to it
+        // packed.
         let first_seq = tail.packed.front()?.position().seq;
         let index = seq.0.checked_sub(first_seq.0)?;
         let packed = tail.packed.get(index as usize)?;
         packed.as_entry_ref().visit_keys(PREFETCH_BATCH, |table, key| {
-            // An outbox is a queue, so its records are not found by their keys.
+            // An outbox is a queue of events for other partitions, so its records are not found by their
+            // keys.
             if !table.is_outbox() {
                 visit(table, key)
             }

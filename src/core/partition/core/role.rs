@@ -1,9 +1,9 @@
 //! The role of a replica, and the transitions between roles.
 //!
-//! The control group decides which replicas hold a partition and which of them is the primary. It publishes
-//! each decision as a *configuration* with a higher epoch. A replica never chooses its role: it looks up its
-//! own id in each new configuration, and [`Core::configure`] carries over as much of the old role's state as
-//! is still valid.
+//! The control group, a Raft group, decides which replicas hold a partition and which of them is the primary.
+//! It publishes each decision as a *configuration* with a higher epoch. A replica never chooses its role: it
+//! looks up its own id in each new configuration, and [`Core::configure`] carries over as much of the old
+//! role's state as is still valid.
 //!
 //! The usual way is from learner to backup to primary. A primary that loses its role first becomes a backup,
 //! and goes on from there.
@@ -78,13 +78,15 @@ impl Core {
 
         // Progress made with the primary stays valid only if that primary has kept its role all the time.
         // Equal ids do not show this: the replica may have missed configurations in which the role went from
-        // A to B and back to A. Equal tenures do.
+        // A to B and back to A. Equal tenures do, because a tenure names one uninterrupted period as the
+        // primary.
         let is_same_generation = configuration.generation == before.generation;
         let is_same_primary = is_same_generation
             && configuration.tenure == before.tenure
             && configuration.primary == before.primary;
 
-        // A new generation has given up the rows of the earlier one, so this copy is of no further use.
+        // A new generation begins when the partition is reset or recovered. It has given up the rows of the
+        // earlier one, so this copy is of no further use.
         let role_kind =
             if is_same_generation { RoleKind::of(&configuration, self.env.me) } else { RoleKind::Outside };
 

@@ -1,17 +1,18 @@
 //! Announced events: the events that a window state counts before they are delivered (protocol rule 92).
 //!
-//! A write may count in the window state of an entity in another partition, as a payment does for its
-//! merchant. Its event is delivered there only after the write has been scored and committed, so the payments
-//! of a burst would not count each other. Therefore the write's read of that window state *announces* the
-//! event. The partition of the window state keeps it here, and adds it to the committed state for every later
-//! read.
+//! A *window state* summarizes the recent events of one entity, and to *fold* an event is to add it to that
+//! summary. A write may count in the window state of an entity in another partition, as a payment does for
+//! its merchant. Its event is delivered there only after the write has been scored and committed, so the
+//! payments of a burst would not count each other. Therefore the write's read of that window state
+//! *announces* the event. The partition of the window state keeps it here, and adds it to the committed state
+//! for every later read.
 //!
 //! An announced event leaves in one of these ways:
 //! - It is delivered, and the log entry that folds it into the committed state commits.
 //! - It is *void*, because the primary of its write has failed before the commit. Then the retry at the next
 //!   primary replaces it, or it times out: each sweep inquires about it at its source, the partition of the
 //!   write, and the source confirms it no longer.
-//! - An erasure drops it.
+//! - An erasure, the job that removes all data of an entity, drops it.
 //!
 //! Messages may be lost, repeated or reordered, but an event must count once, and never for its own row. So
 //! the repeat of a read gets the first answer. None of this state is replicated, and a failover loses it.
@@ -56,7 +57,8 @@ pub(crate) struct AnnouncedEvents {
 /// A window state that has announced events.
 #[derive(Debug)]
 struct Entity {
-    /// The section of context that keeps the window state.
+    /// The section of context that keeps the window state: one group of windows that a map declares, such as
+    /// those by merchant.
     section: MapId,
     key: Key,
     /// The hash of `key`.

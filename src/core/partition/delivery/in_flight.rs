@@ -1,9 +1,11 @@
 //! The state that the context reads of other partitions leave at this one, and its timeouts (protocol rules
 //! 92 and 93).
 //!
-//! A read *announces* the event of its write, so that later reads count that event before it is delivered. It
-//! may also wait for the reads of earlier rows in its batch. Both kinds of state are soft: they are not
-//! replicated, and a periodic sweep drops whatever a failed write has left behind.
+//! Before it is scored, a write in another partition may read a *window state* here: the summary of the
+//! recent events of an entity, such as a merchant. Such a read *announces* the event of its write, so that
+//! later reads count that event before it is delivered. It may also wait for the reads of earlier rows in its
+//! batch. Both kinds of state are soft: they are not replicated, and a periodic sweep drops whatever a failed
+//! write has left behind.
 //!
 //! A write may take any time, so an announced event does not expire by its age. The sweep inquires about it
 //! at the partition of the write, and drops it only if that partition stops confirming it.

@@ -1,9 +1,13 @@
 //! The inbox of a primary: the deliveries of events from other partitions that it has not acknowledged yet
 //! (protocol rule 64).
 //!
-//! A delivery waits here twice. First it waits for the end of the tick, when one log entry folds the events
-//! of all deliveries into their window states. Then its acknowledgement waits until that entry commits,
-//! because the sender discards the events that are acknowledged.
+//! An event, such as a payment, also counts for entities in other partitions, such as its merchant. It is
+//! delivered there, and *folded* into (added to) the entity's *window state*, the summary of its recent
+//! events.
+//!
+//! A delivery waits here twice. First it waits for the end of the tick, the worker's current round of
+//! messages, when one log entry folds the events of all deliveries. Then its acknowledgement waits until that
+//! entry commits, because the sender discards the events that are acknowledged.
 
 use std::collections::VecDeque;
 
@@ -20,7 +24,8 @@ use crate::partition::messages::{
 pub(crate) struct Inbox {
     /// The deliveries of this tick, each with the partition that sent it. They are sorted by map and sender.
     pub(crate) arrived: Vec<(PartitionId, Delivery)>,
-    /// The work that these deliveries take, measured in bytes of events.
+    /// The work that folding these deliveries takes, measured in bytes of events. Beyond a limit, further
+    /// deliveries are ignored until these are folded.
     pub(crate) bytes: usize,
     /// The acknowledgements that wait for a commit, oldest first. Each has the entry that must commit, the
     /// recipient and the message.

@@ -1,9 +1,10 @@
 //! A primary's state for the context that it shares with other partitions.
 //!
-//! A write may read the window state of an entity that lives in another partition, and add an event to it.
-//! For example, a payment is stored with its card, but also counts for its merchant. The partition of the
-//! write is the *source*, and the partition of the window state is the *target*. The read happens before the
-//! write is scored. The event is delivered after the write has committed.
+//! A write may read the *window state* (the summary of recent events) of an entity that lives in another
+//! partition, and add an event to it. For example, a payment is stored with its card, but also counts for its
+//! merchant. The partition of the write is the *source*, and the partition of the window state is the
+//! *target*. The read happens before the write is scored. The event is delivered after the write has
+//! committed.
 //!
 //! - `outbox` indexes the committed events that a source has yet to deliver.
 //! - `inbox` holds the deliveries that a target has yet to acknowledge.

@@ -1,10 +1,11 @@
 //! The transactional outbox, from which a partition delivers events to the window states of other partitions
 //! (protocol rules 62, 63 and 65).
 //!
-//! A write may have events for entities that live elsewhere, such as the merchant of a payment. They must
-//! count if and only if the write commits. So the log entry that stores the row also puts its events into a
-//! hidden table of the store, the *outbox* of the map. There they are replicated, copied and saved as rows
-//! are.
+//! A *window state* summarizes the recent events of one entity, and *folding* an event adds it to that
+//! summary. A write may have events for entities that live elsewhere, such as the merchant of a payment. They
+//! must count if and only if the write commits. So the log entry that stores the row also puts its events
+//! into a hidden table of the store, the *outbox* of the map. There they are replicated, copied and saved as
+//! rows are.
 //!
 //! [`Outbox`] is the primary's index of those tables, which a new primary rebuilds. It has one queue for each
 //! map and target partition. A queue has one delivery in flight, which is repeated with backoff until the
@@ -189,6 +190,7 @@ impl Outbox {
         let mut bytes = 0;
         let mut last_entry = None;
         for event in &queue.events {
+            // The row version of an outbox record is the seq of the entry that has written it.
             let entry = event.0.row_version();
             if bytes >= max_bytes && last_entry != Some(entry) {
                 break;

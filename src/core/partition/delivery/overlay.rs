@@ -1,8 +1,10 @@
 //! A cache of an entity's window state with its announced events folded in.
 //!
-//! A read of a window state also counts the events that earlier reads have announced, and whose deliveries
-//! have not committed yet. Folding them all for each read would make a burst of writes to one entity
-//! quadratic. The [`Overlay`] keeps the result, so that each event costs one fold.
+//! A *window state* summarizes the recent events of one entity, and to *fold* an event is to add it to that
+//! summary. A write in another partition *announces* its event when it reads the state, and delivers it only
+//! after its commit. Later reads count the announced events too. Folding them all for each read would make a
+//! burst of writes to one entity quadratic. The [`Overlay`] keeps the result, so that each event costs one
+//! fold.
 //!
 //! If an announced event is withdrawn, the overlay has to be rebuilt from the committed state. The
 //! [`FoldBudget`] limits the work for that.
@@ -58,7 +60,7 @@ impl Overlay {
     /// Keeps the overlay valid when the announced event at `index` becomes part of the committed state.
     pub(super) fn commit(&mut self, index: usize, layout: &Layout, event: Event<'_>) {
         if index < self.len {
-            // The cached state has the event already, which only leaves the prefix.
+            // The cached state has the event already, so only the prefix gets shorter.
             self.len -= 1;
         } else if self.len > 0 {
             // The cached state was built on a committed state that lacked the event.

@@ -1,10 +1,11 @@
 //! A reorder buffer for the reads of a batch that share a window state (protocol rule 93).
 //!
-//! The rows of a batch are written in different partitions, so their reads of one window state arrive here in
-//! any order. Yet each row should count exactly the rows before it. So the sender of the batch gives every
-//! row a *rank* among those that share the window state, and the partition of the window state holds a read
-//! until all lower ranks have passed. For a row that sends no read, such as a refused one, its primary sends
-//! a *skip* instead.
+//! A *window state* summarizes the recent events of one entity, such as a merchant, and a write reads it to
+//! compute its features. The rows of a batch are written in different partitions, so their reads of one
+//! window state arrive here in any order. Yet each row should count exactly the rows before it. So the sender
+//! of the batch gives every row a *rank* among those that share the window state, and the partition of the
+//! window state holds a read until all lower ranks have passed. For a row that sends no read, such as a
+//! refused one, its primary sends a *skip* instead.
 //!
 //! A lower rank may never arrive, but the buffer has no timer for a held read. The write repeats its read,
 //! and finally flags it as *overdue*. That releases the read, after the held reads of lower ranks.
@@ -173,6 +174,7 @@ impl RankCursors {
         let mut times_us: Vec<u64> = self.cursors.values().map(|cursor| cursor.used_us).collect();
         times_us.sort_unstable();
         let before_us = match times_us.get(times_us.len() / 2) {
+            // `evict` keeps the batches at exactly `before_us`, and the median has to go too.
             Some(median_us) => median_us + 1,
             None => u64::MAX,
         };

@@ -1,9 +1,9 @@
 //! Answers to inquiries about announced events (protocol rule 92).
 //!
-//! A write announces its event to the partition of the window state that will count it, ahead of the commit
-//! and the delivery. If the delivery takes long, that partition asks here whether it will still come. It
-//! drops an event that several inquiries in a row have not confirmed, because the write was then lost in a
-//! failover.
+//! A write here may count for an entity in another partition, as a payment does for its merchant. It
+//! *announces* its event to that partition, which counts it ahead of the commit and the delivery. If the
+//! delivery takes long, that partition asks here whether it will still come. It drops an event that several
+//! inquiries in a row have not confirmed, because the write was then lost in a failover.
 
 use std::collections::BTreeSet;
 
@@ -36,7 +36,7 @@ impl WritePath<'_> {
         }
 
         // An event on its way belongs to a write that is parked (waiting for its scores, for example), or to
-        // an uncommitted log entry, or it is in the outbox.
+        // an uncommitted log entry (the `tail`), or it is in the outbox of committed, undelivered events.
         let parked = self.table.event_keys(map).map(|key| RowId::of(key.packed()));
         let uncommitted_changes = log.state.tail.iter().flat_map(|entry| &entry.changes);
         let appended = uncommitted_changes.filter_map(|change| match change {

@@ -1,8 +1,9 @@
 //! Handles the messages between the primaries of different partitions.
 //!
-//! A write may need *context* from other partitions: the window state of another entity, or a row of another
-//! map. It reads that before it is scored. After its commit, its own events are *delivered* to those window
-//! states. The state for both is kept in [`delivery`](super::delivery).
+//! A write may need *context* from other partitions: the window state (the summary of recent events) of
+//! another entity, or a row of another map. It reads that before it is scored. After its commit, its own
+//! events are *delivered* to those window states. The state for both is kept in
+//! [`delivery`](super::delivery).
 //!
 //! - `reads` answers the reads of context.
 //! - `inquiries` confirms that the events which such reads have announced will still be delivered.

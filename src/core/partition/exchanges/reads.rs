@@ -1,9 +1,10 @@
 //! Answers to the context reads of other partitions (protocol rules 59 to 61, 92 and 93).
 //!
-//! Before a write is scored, it reads each *section* of its context from the partition that has the record:
-//! the window state of another entity, or the row of another map for a lookup. The primary of that partition
-//! answers here, under its lease. A read waits for no lock and appends no log entry. If the primary cannot
-//! answer now, it ignores the read, and the sender repeats it.
+//! A write's *context* is the values that it needs from other partitions. Before the write is scored, it
+//! reads each *section* of them from the partition that has the record. That is the *window state* of another
+//! entity, which summarizes its recent events, or the row of another map for a *lookup*. The primary of that
+//! partition answers here, under its lease. A read waits for no lock and appends no log entry. If the primary
+//! cannot answer now, it ignores the read, and the sender repeats it.
 //!
 //! Two mechanisms let concurrent writes count each other in a window state:
 //! - A read may *announce* the event of its own write. Later reads count that event, although it is delivered
@@ -111,8 +112,9 @@ impl<'a> Exchanges<'a> {
         }
     }
 
-    /// The section that a read asks for, with the enricher of its map. `None` if this primary cannot answer
-    /// now: it has no lease, it does not know the reader's schema yet, or the map is being restored.
+    /// The section that a read asks for, with the enricher (the compiled context) of its map. `None` if this
+    /// primary cannot answer now: it has no lease, it does not know the reader's schema yet, or the map is
+    /// being restored.
     #[inline]
     fn readable_section(&self, read: &Read) -> Option<(&'a Enricher, &'a Section)> {
         let is_leased = !matches!(self.log.phase, Phase::TakingOver { .. })

@@ -1,9 +1,10 @@
 //! The receiving end of deliveries, where the events from other partitions are folded into window states
 //! exactly once (protocol rules 64 and 65).
 //!
-//! A sender repeats a delivery until it is acknowledged, so an event may arrive several times. For each map
-//! and sending partition, a record of a hidden table holds the *delivery watermark*: the number of the last
-//! event that was folded. Events that are not above it are skipped.
+//! A *window state* summarizes the recent events of one entity, such as a merchant, and to *fold* an event is
+//! to add it to that summary. A sender repeats a delivery until it is acknowledged, so an event may arrive
+//! several times. For each map and sending partition, a record of a hidden table holds the *delivery
+//! watermark*: the number of the last event that was folded. Events that are not above it are skipped.
 //!
 //! The deliveries of one tick are collected in the inbox. One log entry then folds their events and raises
 //! their watermarks, so that both commit or neither does. The deliveries are acknowledged when that entry has
@@ -36,13 +37,14 @@ use crate::{
 /// them in one tick would outlast its lease.
 const BYTES_PER_FLUSH: usize = 256 << 10;
 
-/// Folding a label, or the reversal of one, copies the window state, which may be long. This many copied
-/// bytes count as one byte towards [`BYTES_PER_FLUSH`].
+/// Folding the event for a label (a late outcome such as `is_fraud`), or the one that takes a label back,
+/// copies the window state, which may be long. This many copied bytes count as one byte towards
+/// [`BYTES_PER_FLUSH`].
 const COPIED_PER_BYTE: usize = 256;
 
 /// A delivered event that has not been folded before.
 struct NewEvent<'a> {
-    /// The section of context that keeps the window state.
+    /// The section of context (a group of windows, such as those by merchant) that keeps the window state.
     section: MapId,
     /// The packed key of the window state.
     entity: &'a [u8],
@@ -60,8 +62,9 @@ impl Exchanges<'_> {
             return;
         }
 
-        // With an older catalog than the sender, this partition may not know all series of the events.
-        // Without the cluster time, a window state would get a stale time, and soon be dropped as idle.
+        // With an older catalog than the sender, this partition may not know all values that the events
+        // aggregate. Without the cluster time, a window state would get a stale time, and soon be dropped as
+        // idle.
         let knows_catalog = delivery.catalog <= self.log.head.catalog;
         let knows_time = self.log.env.now.wall != Timestamp::UNKNOWN;
         if !knows_catalog || !knows_time || self.log.check_disks().is_err() {

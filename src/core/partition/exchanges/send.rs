@@ -1,9 +1,10 @@
 //! The sending end of deliveries (protocol rules 63 and 65).
 //!
-//! The events of a write for other partitions commit with its row, into a hidden table called the *outbox*.
-//! The primary delivers them from there, with one delivery in flight for each map and target partition. This
-//! file handles the acknowledgements and the timers. It repeats a delivery that is not acknowledged, sends
-//! the replies that have waited too long for one, and trims the acknowledged events from the table.
+//! A write may have events for entities in other partitions, as a payment has for its merchant. These events
+//! commit with its row, into a hidden table called the *outbox*. The primary delivers them from there, with
+//! one delivery in flight for each map and target partition. This file handles the acknowledgements and the
+//! timers. It repeats a delivery that is not acknowledged, sends the replies that have waited too long for
+//! one, and trims the acknowledged events from the table.
 
 use std::collections::{BTreeMap, hash_map};
 
@@ -114,6 +115,7 @@ impl Exchanges<'_> {
             is_overdue = entry.since_us + TRIM_AFTER_US <= now_us;
         }
 
+        // Each outbox gets one trim, which names the last entry that it covers and the bytes that it frees.
         let mut trims = BTreeMap::new();
         let prefix = outbox.delivered.extract_if(.., |(_, event)| event.0.row_version() < oldest_undelivered);
         for (map, OutboxEvent(event)) in prefix {

@@ -1,6 +1,7 @@
 //! The delivery watermark: the record of how far a partition has folded the events that another one delivers
 //! to it (protocol rules 64 and 92).
 //!
+//! To *fold* an event is to add it to the rolling aggregates of its entity, which must happen exactly once.
 //! The receiver keeps one watermark for each map and sending partition, in a hidden table. An event's
 //! *number* is the position of the sender's log entry that wrote it, and events are delivered in that order.
 //! So the receiver recognizes a repeated event by a number that is not above the watermark.

@@ -53,8 +53,8 @@ impl WritePath<'_> {
                 continue;
             };
 
-            // The bindings determine which scores an amendment voids. So with other bindings, even the
-            // amendment of an unchanged row is rebased.
+            // The bindings, which tie models to the map, determine which scores an amendment makes invalid.
+            // So if they have changed, even the amendment of an unchanged row is rebased.
             let current = if has_same_bindings && latest == amendment.before {
                 Some(Amendment { before: latest, ..amendment.clone() })
             } else {
@@ -65,8 +65,8 @@ impl WritePath<'_> {
                 continue;
             };
 
-            // A write that holds the lock of the key was resolved over the row already, and would undo the
-            // amendment.
+            // A write that holds the lock of the key has computed its result from the present row already,
+            // and would undo the amendment.
             if !self.table.locks.is_free(MapKeyHash::of(map, hash)) {
                 if !Mutant::JobSkipsLockedRows.is_on() {
                     locked += 1;
@@ -84,7 +84,8 @@ impl WritePath<'_> {
             }
         }
 
-        // The events for the window states of other partitions commit with their rows, in the outbox.
+        // Events for entities in other partitions commit with their rows, into the outbox from which they are
+        // delivered.
         let outgoing = outgoing.iter().map(|(row, event)| (*row, event));
         stored.changes.extend(outbox_puts(log.next_position(), map, outgoing));
         Ok(BatchChanges { reply: WorkReply::Amended { locked, obsolete }, ..stored })

@@ -24,12 +24,14 @@ impl WritePath<'_> {
     pub(super) fn barrier(&self, known: &MapView, barrier: Barrier) -> Result<BatchChanges> {
         self.check_barrier(known, barrier)?;
 
-        // This barrier asks for the latest event times among the expired rows, in place of a position.
+        // This barrier asks for the *horizons* in place of a position: the latest event times among the
+        // expired rows, by which a job knows that rows are missing.
         if matches!(barrier, Barrier::Horizons) {
             let horizons = self.horizons(known);
             return Ok(BatchChanges { reply: WorkReply::Horizons(horizons), ..BatchChanges::default() });
         }
 
+        // A position names the last entry of the log, and the last write that has begun.
         let reached =
             BarrierPosition { version: RowVersion(self.log.head.seq.0), operation: self.table.last_id().0 };
         Ok(BatchChanges { reply: WorkReply::Reached(reached), ..BatchChanges::default() })

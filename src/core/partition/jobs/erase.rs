@@ -1,9 +1,9 @@
 //! The primary's side of an erasure, the job that removes all data of some entities, such as one customer
 //! (protocol rule 95).
 //!
-//! An entity has left its rows, its row in the latest map (which shows its newest event), and its window
-//! states. Features like `last` may also have copied its values into the window states of other entities,
-//! where each value has a *tag* for the entities that it came from.
+//! An entity has left its rows, its row in the latest map (which shows its newest event), and its *window
+//! states*, the summaries of its recent events. Features like `last` may also have copied its values into the
+//! window states of other entities, where each value has a *tag* for the entities that it came from.
 //!
 //! The job finds candidates in the committed state, and names them by their keys. They may have changed
 //! since, so the primary checks each one again.
@@ -28,7 +28,8 @@ use crate::{
 };
 
 impl WritePath<'_> {
-    /// The changes for one step of an erasure. They are taken even at the memory limit.
+    /// The changes for one step of an erasure. They are accepted even at the memory limit. `known` is the map
+    /// as the job knows it.
     pub(super) fn erase(
         &mut self,
         known: &MapView,
@@ -68,8 +69,8 @@ impl WritePath<'_> {
             let hash = self.log.state.store.hash(key.packed());
             let Some(old) = self.log.latest(map, hash, key.packed()) else { continue };
 
-            // A write that holds the lock of the key was resolved over the row already, and would store it
-            // again.
+            // A write that holds the lock of the key has computed its result from the present row already,
+            // and would store it again.
             if !self.table.locks.is_free(MapKeyHash::of(map, hash)) {
                 locked += 1;
             } else if view.is_erased(eraser, &old)? {

@@ -22,8 +22,8 @@ use crate::{
     store::Record,
 };
 
-/// The changes that drop the window states of these entities. `ids` are the map or the sections of context
-/// that keep such states.
+/// The changes that drop the window states of these entities. Each of `ids` names a keeper of such states: a
+/// map, for its own entity, or a *section* of the map's context, for another entity such as the merchant.
 ///
 /// With `idle_since`, an entity that has an event after that time keeps all its window states.
 pub(crate) fn forget(
@@ -78,8 +78,8 @@ fn is_active(log: &mut LogWriter<'_>, id: MapId, entity: &[u8], since: Timestamp
     window_state_in(latest.as_ref()).newest().is_some_and(|newest_ms| newest_ms > since.0)
 }
 
-/// The change that drops one window state, which the caller must append next. `None` if the entity has no
-/// window state.
+/// The change that drops one window state, which the caller must append next: later writes see the empty
+/// state from now on. `None` if the entity has no window state.
 pub(super) fn admit_drop(
     path: &mut WritePath<'_>,
     map: MapId,

@@ -1,10 +1,10 @@
 //! Adapts the records of one map of a backup to a cluster that is running (protocol rule 104).
 //!
-//! The restored map and its bindings get new ids, so the records are rewritten with those. They also need new
-//! row versions. A version is the seq of a log entry, and the logs of a running cluster go on, so no
-//! partition can skip ahead to the versions of the backup. [`Renumbering`] gives every record the lowest
-//! version, [`RESTORED`]. The primary then [`stamp`]s each row with the version of the entry that stores it,
-//! as it does any written row.
+//! The restored map and its bindings, which tie models to it, get new ids, so the records are rewritten with
+//! those. They also need new row versions. A version is the seq of a log entry, and the logs of a running
+//! cluster go on, so no partition can skip ahead to the versions of the backup. [`Renumbering`] gives every
+//! record the lowest version, [`RESTORED`]. The primary then [`stamp`]s each row with the version of the
+//! entry that stores it, as it does any written row.
 //!
 //! A *latest map* shows the newest event of each entity of its parent map. Its rows keep the lowest version,
 //! as do the records of hidden tables. A latest row knows its event by the version with which that was

@@ -1,8 +1,10 @@
 //! The primary's side of a restore, and the rules for which records a backup has, and which partitions get
 //! them (protocol rules 53 and 104).
 //!
-//! A backup has the rows and the window states of its maps, and the records of two more hidden tables:
-//! - The *watermarks of splits* say how far each partition has applied the records of source connectors.
+//! A backup has the rows of its maps, their window states (the summaries of each entity's recent events), and
+//! the records of two more hidden tables:
+//! - The *watermarks of splits* say how far each partition has applied the records of a *split*, one ordered
+//!   input of a source connector, such as a Kafka partition.
 //! - A map's table [`MapId::delivery_watermarks`] has two kinds of records. The *delivery watermarks* say how
 //!   far the events from other partitions have been folded. The *high-water marks* are the latest event times
 //!   among the expired rows, by which jobs know that rows are missing.
@@ -65,14 +67,15 @@ pub fn restored_partitions(
     }
 }
 
-/// Whether a record of the table [`MapId::delivery_watermarks`] has the time of the newest expired row. The
-/// lower ids are those of delivery watermarks.
+/// Whether a record of the table [`MapId::delivery_watermarks`] is a high-water mark. Delivery watermarks
+/// have the ids below `FIRST_ID`.
 pub(super) fn is_high_watermark(watermark: &Record) -> bool {
     id_of(watermark).is_some_and(|id| id >= FIRST_ID)
 }
 
 impl WritePath<'_> {
     /// The changes that store records of a backup in a table. Records that are there already are skipped.
+    /// `known` is the map as the restore knows it.
     pub(super) fn restore_rows(
         &self,
         known: &MapView,

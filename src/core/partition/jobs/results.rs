@@ -4,8 +4,8 @@
 //! latest state of the partition, and returns its changes and its reply as [`BatchChanges`]. This file
 //! appends the changes as one log entry, and sends the reply when that has committed.
 //!
-//! A job computes for a long time, and the map may be redefined meanwhile. So every batch brings the view of
-//! the map that the job has worked with, which the handlers call `known`.
+//! A job computes for a long time, and the map may be redefined meanwhile. So every batch brings the *view*
+//! (the compiled definition) of the map that the job has worked with, which the handlers call `known`.
 
 use embergrid_definitions::enrich::Incident;
 use embergrid_types::{Error, Result};
@@ -111,6 +111,7 @@ impl WritePath<'_> {
     /// job's results. Each amended row grows, and moves to a new allocation.
     pub(super) fn amendable(&self, known: &MapView) -> Result<&MapView> {
         let view = self.unchanged(known)?;
+        // Without an old row to compare with, this finds any full node that would have to store more bytes.
         if let Some(node) = self.log.full_node(None, &[]) {
             return Err(memory_limit_error(node, self.log.env.partition));
         }

@@ -38,11 +38,14 @@ use crate::{
 };
 
 impl WritePath<'_> {
-    /// Passes a barrier, and opens a journal there. The reply has the position of the barrier, or is `Done`
-    /// if there is nothing to rebuild.
+    /// Opens a journal at the present end of the log, and replies with that position. The reply is `Done` if
+    /// there is nothing to rebuild.
+    ///
+    /// Here and below, `known` is the map as the job knows it. The call fails if the map has changed since.
     pub(super) fn open_journal(&mut self, known: &MapView, rebuild: &Arc<Rebuild>) -> Result<BatchChanges> {
         let reached = self.barrier(known, Barrier::Definition)?;
 
+        // The first `ready` series are complete. Any others were added, and wait for their backfill.
         let definition = self.log.head.definition(known.map.id)?;
         let are_all_ready = definition.ready == definition.layout.series();
         if rebuild.is_backfill && are_all_ready {
@@ -132,8 +135,8 @@ impl WritePath<'_> {
         let definition =
             Arc::new(Definition { ready: before.layout.series(), layout: before.layout.clone() });
 
-        // The added series lack the events of the rows that have expired so far. The same entry records up to
-        // which time that is.
+        // The added series lack the events of the rows that have expired so far. The same entry records the
+        // latest time of those events, the seed horizon.
         let mut changes: Changes = smallvec![Change::Define { map, definition }];
         changes.extend(self.record_seed_horizon(view, before.ready));
         Ok(BatchChanges::new(changes))

@@ -22,13 +22,13 @@ pub struct BarrierPosition {
 pub enum Barrier {
     /// No condition: the barrier only waits for the commit.
     Committed,
-    /// The partition has the same definition of the map and its bindings as the job, and there is memory for
-    /// the job's changes of rows.
+    /// The partition has the same definition of the map and of its scoring as the job, and there is memory
+    /// for the job's changes of rows.
     Definition,
     /// The map's events from before an earlier barrier are delivered to the partitions of their entities.
     Delivered(BarrierPosition),
-    /// No row has expired that the windows of this map or section still count. Otherwise the reply is
-    /// `invalid`.
+    /// No row has expired that these windows still count: those of a map, or of a section, its windows over
+    /// another entity. Otherwise the reply is `invalid`.
     Unexpired(MapId),
     /// No condition. The reply has the [horizons](crate::partition::WorkReply::Horizons) of the map's
     /// windows: the latest event times among its expired rows.

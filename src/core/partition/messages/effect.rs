@@ -31,8 +31,8 @@ pub enum Effect {
     /// Compute scores, and hand them back as [`Input::Scored`](crate::partition::Input::Scored). The result
     /// may take any time, but must come while the replica [wants](crate::partition::Core::wants) it.
     Score(ScoreTask),
-    /// Compute reasons, and hand them back as [`Input::Explained`](crate::partition::Input::Explained). The
-    /// result may take any time, but must come.
+    /// Compute *reasons*, the features that explain a score, and hand them back as
+    /// [`Input::Explained`](crate::partition::Input::Explained). The result may take any time, but must come.
     Explain(ReasonsTask),
     /// Run a processor, and hand its output back as [`Input::Invoked`](crate::partition::Input::Invoked). The
     /// result must come: a key is locked meanwhile.
@@ -108,13 +108,13 @@ pub enum Effect {
     Differ(Difference),
     /// Count an event of this map that is out of order.
     Untimely(Arc<Map>, Untimely),
-    /// Count an irregularity in the enrichment of this map.
+    /// Count an irregularity in the labels, the context or the computed columns of this map.
     Incident(Arc<Map>, Incident),
     /// Count a decision.
     Decided(Decided),
     /// Count a label.
     Labelled(NewLabel),
-    /// Compare the revisions of a binding on this row, if there is time.
+    /// Compare the stable and the candidate revision of a rollout on this row, if there is time.
     Served(Served),
     /// Count the start of a fill, the transfer of the partition to this replica.
     Fill(FillKind),
@@ -159,7 +159,7 @@ impl FillKind {
     }
 }
 
-/// A request to score one row under one binding.
+/// A request to score one row under one *binding*, which ties a model to a map.
 #[derive(Clone, Debug)]
 pub struct ScoreTask {
     /// Identifies the request, and comes back with the scores.

@@ -133,7 +133,8 @@ pub struct Announcement {
 }
 
 impl Announcement {
-    /// Whether this may be the announcement of the delivered event `number` of the same row.
+    /// Whether this may be the announcement of a delivered event of the same row, which has this
+    /// [number](OutboxEvent::number).
     pub(crate) fn may_be(&self, number: Position) -> bool {
         if self.earliest <= number {
             return true;
@@ -141,7 +142,7 @@ impl Announcement {
 
         // The announcement was made after that event's entry. If the same primary made it, the row was
         // removed and written again, and this is a new event. But a later primary may have announced a retry,
-        // which is void if the first attempt commits after all.
+        // which is void if the first attempt commits after all, and so counts as the same event.
         self.earliest.generation == number.generation && self.tenure > number.epoch
     }
 }

@@ -25,7 +25,7 @@ use crate::partition::replica::{entry::Entry, snapshot::Part};
 pub struct Frame {
     /// The partition.
     pub partition: PartitionId,
-    /// The sender's generation.
+    /// The sender's generation, which increases when the partition is reset or recovered.
     pub generation: Generation,
     /// The epoch of the sender's configuration. The receiver drops frames of any other epoch than its own,
     /// and the sender repeats them.
@@ -73,7 +73,7 @@ pub enum Body {
         /// The `sent_us` of the heartbeat that it answers.
         sent_us: u64,
     },
-    /// From the primary to a learner: a part of the copy that the learner starts from.
+    /// From the primary to a *learner*, a new replica: a part of the copy that the learner starts from.
     Fill {
         /// The epoch in which this fill began. A fill of a later epoch starts over.
         fill: Epoch,

@@ -40,7 +40,8 @@ pub enum Input {
         /// The scores, or the failure.
         result: Result<Scores, Error>,
     },
-    /// The result of an [`Effect::Explain`](crate::partition::Effect::Explain).
+    /// The result of an [`Effect::Explain`](crate::partition::Effect::Explain): the features that explain a
+    /// score.
     Explained {
         /// The ticket that came with the effect.
         ticket: Ticket,
@@ -62,8 +63,8 @@ pub enum Input {
     View(Arc<View>),
     /// Time has passed: see [`Core::next_deadline`](crate::partition::Core::next_deadline).
     Tick,
-    /// The control leader grants a lease, which a primary needs while it is the only replica in sync. Zero
-    /// ends the lease at once.
+    /// The leader of the cluster's Raft group grants a *lease*, the right to serve for a while. A primary
+    /// needs this one while it is the only replica in sync. Zero ends the lease at once.
     ///
     /// Hand this in after the configuration that the leader knew when it granted the lease. Otherwise a
     /// replica that has been replaced, and does not know it yet, would serve under this lease.
@@ -85,7 +86,7 @@ pub enum Input {
     Written(Receipt),
     /// The result of an [`Effect::ReadLog`](crate::partition::Effect::ReadLog).
     LogRead {
-        /// The learner for which the entries were read.
+        /// The learner (a new replica) for which the entries were read.
         learner: JoinId,
         /// The entries.
         entries: Vec<Arc<Entry>>,

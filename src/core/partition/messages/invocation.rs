@@ -43,7 +43,8 @@ pub struct ProcessorTask {
     /// The committed window state of the key's entity: the summary of its events, from which rolling features
     /// are read.
     pub(crate) window_state: Option<Record>,
-    /// The number of series in that window state that have all events. The others await their backfill.
+    /// The number of series (one for each aggregated value) in that window state that have all events. The
+    /// others await their backfill.
     pub(crate) ready_series: usize,
 }
 

@@ -29,8 +29,8 @@ use crate::{
 pub struct JobBatch {
     /// The reply address.
     pub reply_to: ReplyTo,
-    /// The map and its bindings as the job knew them. If they have changed in the partition, work that
-    /// depends on them gets a `conflict`.
+    /// The map and its bindings (the models that score it) as the job knew them. If they have changed in the
+    /// partition, work that depends on them gets a `conflict`.
     pub map: Arc<MapView>,
     /// The content.
     pub work: JobWork,
@@ -70,7 +70,8 @@ pub enum JobWork {
     /// Restores records of a backup into a table: rows, or the watermarks of deliveries or sources. They keep
     /// their versions. Those that are there already are skipped.
     RestoreRows(MapId, Vec<Record>),
-    /// Restores window states of a backup, under the id of their map or [section](MapId::section).
+    /// Restores window states of a backup, under the id of their map or of a [section](MapId::section), the
+    /// map's windows over another entity.
     RestoreWindowStates(MapId, Vec<Record>),
     /// Drops the window states of entities (protocol rule 33).
     Forget {
@@ -88,7 +89,8 @@ pub enum JobWork {
 pub enum EraseStep {
     /// Removes rows.
     Rows(Vec<Key>),
-    /// Removes the latest rows of entities, which are given by the keys of their window states.
+    /// Removes the latest rows of entities, the copies of their newest events. The entities are given by the
+    /// keys of their window states.
     LatestRows(Vec<Key>),
     /// Drops the events that were announced and not delivered yet. One whose write never commits would
     /// otherwise show its values to other rows until it times out.

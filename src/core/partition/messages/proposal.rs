@@ -1,8 +1,8 @@
 //! The changes of a partition's configuration that its replicas propose to the control group.
 //!
-//! Only the control group changes which replicas hold a partition, and in which roles. But some facts are
-//! known only at the replicas, such as that a new one has caught up, or that a backup hangs. They report
-//! these as a [`Proposal`], which applies only if the configuration has not changed meanwhile.
+//! Only the control group, a Raft group, changes which replicas hold a partition, and in which roles. But
+//! some facts are known only at the replicas, such as that a new one has caught up, or that a backup hangs.
+//! They report these as a [`Proposal`], which applies only if the configuration has not changed meanwhile.
 //!
 //! Two terms recur. A replica is *unverified* from a start from disk until it has been compared with the
 //! other copies. A *former holder* is a node that has left the partition but kept its copy.
@@ -51,8 +51,8 @@ pub enum Proposal {
         /// The replica.
         join: JoinId,
     },
-    /// From a former holder that was waived: its commit point, which shows whether the partition has gone on
-    /// without committed entries.
+    /// From a former holder whose answer a primary did not wait for (`Waive`): its commit point, which shows
+    /// whether the partition has gone on without committed entries.
     Compare {
         /// The former holder.
         node: NodeId,

@@ -18,7 +18,8 @@ use crate::store::Record;
 pub struct Rebuild {
     /// The window states that are rebuilt.
     pub(crate) scope: RebuildScope,
-    /// Whether it replaces only the series that were added and are not ready, instead of the whole state.
+    /// Whether it replaces only the *series* (the parts of a state, one for each aggregated value) that were
+    /// added and lack the earlier events, instead of the whole state.
     pub(crate) is_backfill: bool,
     /// The limit for the journals of all its clones together. A journal that grows beyond it is dropped, and
     /// its partition starts over.
@@ -36,7 +37,8 @@ impl Rebuild {
 /// A place in the journalled events of one window state.
 #[derive(Clone, Debug)]
 pub struct JournalPosition {
-    /// The map or the section that keeps the window state.
+    /// The map that keeps the window state, or its *section* if the state is that of another entity than the
+    /// map's own.
     pub(crate) id: MapId,
     pub(crate) entity: Key,
     /// The bytes of its events that the job has read.

@@ -19,7 +19,7 @@ pub enum WorkReply {
     Done,
     /// The reply to the records of a source.
     Source(BatchReply),
-    /// The reply to a barrier: the position at which it was reached.
+    /// The reply to a *barrier*, by which a job waits for a condition: the position at which it was reached.
     Reached(BarrierPosition),
     /// The reply to the barrier `Horizons`: the latest event times among the rows that have expired in the
     /// partition.
@@ -31,7 +31,7 @@ pub enum WorkReply {
         /// The number of rows that are gone, or have changed so that the amendment does not apply.
         obsolete: usize,
     },
-    /// The number of window states that were dropped.
+    /// The number of window states, the summaries of entities' events, that were dropped.
     Forgotten(usize),
     /// The reply to a swap of rebuilt window states. For each state, it has the journalled events that the
     /// job must add first, or `None` if the state is done.

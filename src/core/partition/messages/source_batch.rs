@@ -10,7 +10,8 @@
 //! as the record's row.
 //!
 //! The effect of a record depends on its map. In a *state map*, every write replaces the row. In an *event
-//! map*, the first write fixes it, and later ones mostly change only its labels.
+//! map*, the first write fixes it, and later ones mostly change only its *labels*, values that become known
+//! afterwards.
 
 use std::num::NonZeroI64;
 
@@ -80,8 +81,8 @@ pub struct SourceRecord {
     pub changed_at: Option<Timestamp>,
     /// Set if the record is a row of a snapshot of its table, and not a change.
     pub snapshot: Option<SnapshotKind>,
-    /// The record's ranks among those that are sent with it and read the same window states. The reader fills
-    /// them in (rule 93).
+    /// The record's ranks, its places in the order of the records that are sent with it and count for the
+    /// same entity. The reader fills them in (rule 93).
     pub ranks: Vec<BatchRank>,
     /// The admission time of its event, which the reader fills in too: see
     /// [`Precedence`](embergrid_types::Precedence).
@@ -112,8 +113,8 @@ impl SourceBatch {
     /// The batch that retries one record. It has no range and moves no watermark, so the source need not be
     /// running.
     pub fn retry(source: &Source, mut record: SourceRecord, expected: Option<RowVersion>) -> Self {
-        // A resync removes the rows whose source tag names an older split. The newest split keeps this row
-        // from that.
+        // A resync removes the rows that were last put through an older split. So the record claims the
+        // newest split, which keeps its row from being removed.
         record.split = source.splits.keys().next_back().copied().unwrap_or(record.split);
         record.offset = Offset::ZERO;
         record.guard = Some(Box::new(RetryGuard { source: source.connector.id, expected }));
@@ -291,7 +292,7 @@ pub enum BatchReply {
 /// Counts of the applied records of a batch, for the source's status.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordCounts {
-    /// The events that were older than their entity's newest, but within the lateness.
+    /// The events that were older than their entity's newest, but not too late to get their features.
     pub late: u32,
     /// The removals.
     pub removals: u32,

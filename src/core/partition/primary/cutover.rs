@@ -67,7 +67,8 @@ impl Primary<'_> {
             view.cutover(before.maps.keys().copied())
         };
 
-        // A purge makes every replica drop its older entries, which may hold erased rows (rule 96).
+        // A purge follows the erasure of an entity. It makes every replica drop its older entries, which may
+        // hold the erased rows (rule 96).
         if self.state.purge.enforced() < view.purge.enforced() {
             cutover.purge = Some(view.purge.clone());
         }
@@ -89,8 +90,8 @@ impl Primary<'_> {
     /// Starts the work again that is under way for maps whose definitions have changed. So an entry after the
     /// cut-over never holds a score from before it.
     fn restart_outdated(&mut self, before: &View, view: &View, effects: &mut Vec<Effect>) {
-        // Stored rows that lack a score request it again if their map has other bindings or models, or
-        // another canary.
+        // Stored rows that lack a score request it again if their map has other bindings (which tie a model
+        // to a map) or models, or another canary (a new revision that scores a share of the rows).
         let is_kept = |map: MapId| view.maps.contains_key(&map);
         let scores_differently = |map: MapId| match (before.maps.get(&map), view.maps.get(&map)) {
             (Some(before), Some(after)) => !after.scores_like(before) || !after.splits_like(before),
@@ -102,7 +103,7 @@ impl Primary<'_> {
             self.primary.score_requests.cancel(&scores);
         }
 
-        // Parked writes also start again if their context, computed columns or rules have changed.
+        // Writes that are waiting also start again if their context, computed columns or rules have changed.
         let computes_differently = |map: MapId| match (before.maps.get(&map), view.maps.get(&map)) {
             (Some(before), Some(after)) => !before.enriches_like(after) || !before.decides_like(after),
             _ => false,
@@ -124,14 +125,16 @@ impl Primary<'_> {
 
     /// The changes that give window states the layouts of a catalog version.
     ///
-    /// A window state has one *series* for each aggregated value. A definition also says how many of them are
-    /// *ready*: they have all events, while those that were added later await a backfill.
+    /// A window state, the summary of an entity's events, has one *series* for each aggregated value. A
+    /// definition also says how many of them are *ready*: they have all events, while those that were added
+    /// later await a backfill.
     fn new_definitions(&self, view: &View, cutover: &Cutover) -> Vec<Change> {
         let mut changes = Vec::new();
         for (&map, layout) in &view.layouts {
             let ready = match self.primary.head.definitions.get(&map) {
                 Some(present) if present.layout == *layout => continue,
-                // For a section of a map's context, the catalog says which series are ready (rule 67).
+                // An id other than its owner's names a section of that map's context: windows over another
+                // entity. There the catalog says which series are ready (rule 67).
                 _ if map != map.owner() => layout.series(),
                 Some(present) => present.ready,
                 None if cutover.created.binary_search(&map).is_ok() => ready_in_new_map(view, map, layout),

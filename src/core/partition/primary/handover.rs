@@ -1,20 +1,22 @@
 //! Hand-over: a planned transfer of the primary's role to a backup (protocol rule 18).
 //!
-//! The supervisor appoints a successor, for example to balance the load or to drain a node. Then the primary
-//! takes these steps:
+//! The cluster's supervisor appoints a successor, for example to balance the load or to drain a node. Then
+//! the primary takes these steps:
 //!
 //! 1. As soon as all in-sync replicas respond, it defers new requests, and appends nothing more.
 //! 2. It waits until all of its entries are committed, and so acknowledged by the successor.
-//! 3. It releases its lease, its right to serve, and only then proposes the hand-over to the control group.
+//! 3. It releases its lease, its right to serve, and only then proposes the hand-over to the control group,
+//!    the Raft group that decides the roles of all replicas.
 //!
 //! After a failover, a new primary must wait for the end of the lease that it granted. The successor need
 //! not, so there is no gap in service.
 //!
 //! That is safe because a primary that has proposed neither commits nor serves reads in this epoch again,
 //! unless no copy of the proposal can take effect any more. That is so when each copy was refused, or when
-//! the epoch has moved on, because the proposal is a compare-and-set on the epoch. While the outcome is
-//! unknown, the primary proposes again and waits. No lease of an earlier primary is left either: to serve,
-//! this one had waited for its end, or had taken over by a hand-over itself.
+//! the *epoch*, the version of the partition's configuration, has moved on, because the proposal is a
+//! compare-and-set on it. While the outcome is unknown, the primary proposes again and waits. No lease of an
+//! earlier primary is left either: before this primary began to serve, it waited for the end of that lease,
+//! or took over by a hand-over itself.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_types::JoinId;

@@ -1,4 +1,5 @@
-//! The changes of the in-sync set that a primary proposes to the control group.
+//! The changes of the in-sync set that a primary proposes to the control group, the Raft group that decides
+//! the configuration of every partition.
 //!
 //! The *in-sync set* are the replicas that must acknowledge every entry, and so the ones that may be
 //! promoted. Unresponsive replicas leave it, so that commits go on (protocol rule 3). Two kinds of replicas
@@ -13,9 +14,9 @@
 //! is known when the epoch has moved on, or when every copy of it was refused. Until then both memberships
 //! count: commits and leases need the joining replica, and still need a replica whose removal is proposed.
 //!
-//! Only a replica that has granted a lease is proposed, because an admitted replica may be promoted. It then
-//! waits out its own grant, which ends later than any grant of this primary to its predecessor that may still
-//! run.
+//! Only a replica that has granted a *lease*, a promise not to take over for a while, is proposed. An
+//! admitted replica may be promoted, and then waits until its own grant has ended. That is later than the end
+//! of any lease that this primary has granted to the previous one.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_types::JoinId;

@@ -387,8 +387,8 @@ impl Primary<'_> {
             self.exchanges().fold_deliveries(effects);
         }
 
-        // The rest concerns only replicas that depend on frames. Normally all are attached to links, which
-        // replicate for many partitions together.
+        // The rest concerns only replicas that get messages for this partition alone (frames). Normally all
+        // are attached to links, which replicate for many partitions together.
         if !self.primary.peers.is_any_detached() {
             return;
         }

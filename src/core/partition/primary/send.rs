@@ -8,7 +8,8 @@
 //!
 //! The scheme is that of Raft's AppendEntries. Each frame names the entry before its own, and the replica
 //! acknowledges how far its log equals the primary's. After a gap or a timeout, the primary goes back to the
-//! last acknowledged entry. The answer to a heartbeat grants the primary a lease.
+//! last acknowledged entry. The answer to a heartbeat grants the primary a *lease*, the right to serve for a
+//! while.
 
 use std::sync::Arc;
 
@@ -129,8 +130,9 @@ impl Replication<'_> {
             Body::Behind { .. } if peer.follows() => {
                 peer.note_gap();
                 if peer.lease_until_us <= now_us {
-                    // A replica without a valid lease has just entered this epoch, and has dropped the
-                    // earlier heartbeats as those of another one. It gets the next one at once.
+                    // A replica that has granted no valid lease has just entered this epoch. It has dropped
+                    // the earlier heartbeats, because it was still in another epoch then. So it gets the next
+                    // one at once.
                     self.log.peers.heartbeat_at_us = now_us;
                 }
             }
@@ -177,8 +179,8 @@ impl Replication<'_> {
                     peer.state = PeerState::Filled { rest_until_us: 0 };
                 }
 
-                // The copy has the state up to a pinned entry. The learner gets all later entries like a
-                // backup, while the copy goes on (rule 17).
+                // The copy is now *pinned*: it will have the state up to one fixed entry. The learner gets
+                // all later entries like a backup, while the copy goes on (rule 17).
                 if let Some(pinned) = newly_pinned {
                     peer.follow_from(pinned.seq);
                 }

@@ -18,11 +18,12 @@ use crate::partition::{
     request::Request,
 };
 
+/// The message for requests whose entries are uncommitted when the primary steps down.
 const UNKNOWN: &str =
     "the partition lost its primary before the change was committed: it is unknown whether it took effect";
 
 impl Primary<'_> {
-    /// Takes the take-over as far as it can go now, and begins to serve if it is complete. The inherited
+    /// Advances the take-over as far as it can go now, and begins to serve if it is complete. The inherited
     /// entries are replicated like any others meanwhile.
     pub(crate) fn take_over(&mut self, effects: &mut Vec<Effect>) {
         let Phase::TakingOver { from_us, upto } = self.primary.phase else { return };
@@ -88,12 +89,13 @@ impl Primary<'_> {
 
 impl PrimaryState {
     /// Steps down, and disposes of everything that waits for a reply. `next` is the configuration in which
-    /// another replica is the primary.
+    /// another replica is the primary, and `not_primary` is the error for work that is refused.
     pub(crate) fn step_down(self, next: &Configuration, not_primary: Error, effects: &mut Vec<Effect>) {
         let is_forwarded = next.handed_over && !Mutant::RefusesAtHandOver.is_on();
         let successor = if is_forwarded { next.primary_node() } else { None };
 
-        // A source or a job sends its batch again, and watermarks or positions tell how far it has come.
+        // A source or a job sends its batch again. The progress that is stored with its rows tells the next
+        // primary which part is done.
         for reply_to in
             self.operations.ingestion.reply_addresses().chain(self.operations.updates.reply_addresses())
         {

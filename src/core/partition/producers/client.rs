@@ -60,8 +60,8 @@ impl WritePath<'_> {
     /// Refuses a request that is not admitted.
     #[cold]
     fn refuse(&self, request: &mut Request, error: Error, effects: &mut Vec<Effect>) {
-        // Later rows of its batch wait for the request's ranks (rule 93). An overloaded partition gives these
-        // up, so the retry will be out of order.
+        // Rows of one batch that count for the same entity have *ranks*, and each waits for the lower ones
+        // (rule 93). An overloaded partition gives up the request's ranks, so the retry will be out of order.
         if error.class == Class::Overloaded
             && !request.ranks.is_empty()
             && let Some(map) = self.view.maps.get(&request.map)
@@ -116,8 +116,8 @@ impl WritePath<'_> {
 
     /// Answers a retry with the result of the first attempt, now or as soon as there is one.
     fn handle_duplicate(&mut self, request: &mut Request, first: FirstAttempt, effects: &mut Vec<Effect>) {
-        // A first attempt that still waits uses its own ranks. The retry gives up all others, because it
-        // sends no reads.
+        // A first attempt that still waits uses its own ranks. The retry gives up all other ranks, because it
+        // is not executed, and later rows would wait for them in vain.
         let waiting = match first {
             FirstAttempt::Waiting(op) => self.table.operation_mut(op),
             FirstAttempt::Appended(_) | FirstAttempt::Answered(_) => None,

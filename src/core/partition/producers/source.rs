@@ -8,8 +8,9 @@
 //! and the source must read them again.
 //!
 //! A record takes the path of a client's write. While earlier records of its batch wait for their scores, it
-//! is admitted only if it can wait in line behind them. An admitted event must be committed (rule 29), so
-//! none is admitted behind a record that may still be refused.
+//! is admitted only if it can wait in line behind them. An *event*, a row that the rolling features of later
+//! rows count, must be committed once it is admitted (rule 29). So none is admitted behind a record that may
+//! still be refused.
 //!
 //! A batch stops at its first refused record, and its reply says how many were taken. The source sends the
 //! rest again.
@@ -55,7 +56,8 @@ const MAX_BATCHES: usize = 256;
 
 impl Ingestion {
     /// The next action of the sweep that the running batch with this index has reached. A sweep ends a
-    /// resync, and removes the rows that the source has not put again.
+    /// *resync*, in which a source reads its whole table again, and removes the rows that the source has not
+    /// put again.
     fn sweep_action(&mut self, run_index: usize, log: &LogWriter<'_>) -> Result<SweepAction> {
         let run = &self.running[run_index];
         let split = run.next_record().split;
@@ -391,7 +393,7 @@ impl WritePath<'_> {
 }
 
 /// Checks that the records of a batch may be written now, and returns its splits. None of the errors is the
-/// fault of a record, so none makes a dead letter.
+/// fault of a record, so the source does not give up any record as a dead letter.
 fn check_batch<'v>(
     log: &LogWriter<'_>,
     view: &'v View,

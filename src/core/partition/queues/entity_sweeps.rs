@@ -21,8 +21,9 @@ const SHARDS_PER_RETENTION: u64 = 32;
 /// slower sweep might never reach the last.
 const MAX_PAUSE_US: u64 = 600_000_000;
 
-/// The sweeps of a primary: one for each map or section of context that keeps window states. Every tick asks
-/// when the next step is due, so the first sweep is stored inline.
+/// The sweeps of a primary: one for each map with window states, and one for each *section* in which a map
+/// keeps those of another entity, such as the merchant. Every tick asks when the next step is due, so the
+/// first sweep is stored inline.
 #[derive(Debug, Default)]
 pub(crate) struct Sweeps(pub(crate) SmallVec<[Sweep; 1]>);
 
@@ -46,7 +47,8 @@ impl Sweeps {
         let retention_us = definition.layout.retention_ms().unsigned_abs() * 1_000;
         let pause_us = (retention_us / SHARDS_PER_RETENTION).min(MAX_PAUSE_US);
 
-        // The first steps of the partitions are spread over one pause, so that they do not all sweep at once.
+        // The first steps of the partitions are spread over 256 slots within one pause, so that they do not
+        // all sweep at once.
         let next_us = env.now.mono_us + pause_us / 256 * u64::from(env.partition.0 % 256 + 1);
 
         self.keep_maps(|other| other != map);

@@ -3,9 +3,10 @@
 //!
 //! A queue of all rows would take more memory than small rows themselves, and a new primary would have to
 //! visit every row to build it. So each shard of a map queues only its earliest rows, about a sixteenth of
-//! them, and remembers its *horizon*: the earliest expiry time that it has left out. When partition time
-//! reaches the horizon, one scan of the shard queues the next sixteenth. A row is thus visited about sixteen
-//! times in its life, and a shard in which nothing is due is never visited.
+//! them, and remembers its *horizon*: the earliest expiry time that it has left out. When partition time (the
+//! time of day that the log's entries carry) reaches the horizon, one scan of the shard queues the next
+//! sixteenth. A row is thus visited about sixteen times in its life, and a shard in which nothing is due is
+//! never visited.
 //!
 //! Invariant: every committed row that expires before its shard's horizon is in the queue. An empty queue
 //! satisfies it with the store's lower bound of the expiry times as the horizon, and that is how a new
@@ -88,7 +89,8 @@ impl ExpiryQueue {
     pub(crate) fn of(store: &Writer) -> Self {
         let mut queue = ExpiryQueue::default();
 
-        // Window states have expiry times too, but a sweep of their own drops them.
+        // Hidden tables are left out. The window states of entities in them have expiry times too, but a
+        // sweep of their own drops them.
         for map in store.tables().filter(|id| *id < MapId::HIDDEN) {
             for shard in 0..SHARDS {
                 let horizon = store.earliest_expiry(map, shard);

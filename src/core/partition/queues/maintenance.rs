@@ -1,5 +1,6 @@
-//! All queues of a primary's background work: scores and reasons that are missing, rows that expire, entities
-//! that are idle, and events that are not delivered.
+//! All queues of a primary's background work: scores that rows still lack, *reasons* (the explanations of
+//! scores) that are yet to be computed, rows that expire, entities that are idle, and events that are not
+//! delivered.
 //!
 //! The log writer reports each change here as it is appended or committed. None of the queues is replicated.
 //! The work that must survive a failover follows from the stored rows, so a new primary refills the queues
@@ -40,7 +41,7 @@ pub(crate) struct Maintenance {
     pub(crate) expiry: ExpiryQueue,
     /// The sweeps for rows that have not been accessed for `max_idle`.
     pub(crate) idle_rows: IdleRows,
-    /// The sweeps for the window states of idle entities.
+    /// The sweeps that drop the window states (the summaries of recent events) of idle entities.
     pub(crate) sweeps: Sweeps,
     /// The new events of the window states that jobs are rebuilding.
     pub(crate) journals: Journals,
@@ -48,7 +49,7 @@ pub(crate) struct Maintenance {
     pub(crate) outbox: Outbox,
     /// The events from other partitions that have yet to be acknowledged.
     pub(crate) inbox: Inbox,
-    /// The state that the context reads of other partitions have left here.
+    /// The state that writes in other partitions have left here by reading window states.
     pub(crate) in_flight: InFlight,
 }
 

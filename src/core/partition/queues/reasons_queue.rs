@@ -1,8 +1,9 @@
 //! The backlog of rows that are owed *reasons*: the features that have moved a score most, which are computed
 //! after the write (protocol rule 79).
 //!
-//! Such a row has a flag in its lineage, next to the record of the score. This queue only mirrors those
-//! flags, so a new primary can rebuild it. `upkeep::explaining` makes the requests.
+//! Such a row has a flag in its *lineage*, the record of which binding (a model tied to the map) has computed
+//! each score. This queue only mirrors those flags, so a new primary can rebuild it. `upkeep::explaining`
+//! makes the requests.
 //!
 //! Each map has one request in flight, for its oldest score. So the node's queue stays short and serves the
 //! partitions in turn, and a model that is unavailable holds up no other map. A request has no timeout: the

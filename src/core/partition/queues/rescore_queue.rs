@@ -1,8 +1,9 @@
 //! The queue of the rows that were stored without a score, and are to be scored later (protocol rule 23).
 //!
-//! A row is stored without a score if its binding is asynchronous, or if the model has missed its deadline.
-//! Such a row carries a replicated flag. This queue only mirrors those flags, so a new primary can rebuild
-//! it. `upkeep::rescoring` takes the rows that are due, and requests their scores.
+//! A *binding* scores the rows of a map with a model. A row is stored without a score if the binding is
+//! asynchronous, or if the model has missed its deadline. Such a row carries a replicated flag. This queue
+//! only mirrors those flags, so a new primary can rebuild it. `upkeep::rescoring` takes the rows that are
+//! due, and requests their scores.
 //!
 //! A queued row either waits for its due time, or has requests in flight. A failure sends it back to wait,
 //! with exponential backoff. It leaves the queue when it lacks no score any more, or is gone.
@@ -29,8 +30,8 @@ struct Item {
     failures: u32,
     /// The time of the next attempt, on the monotonic clock.
     due_us: u64,
-    /// Whether a live write has stored the row, and this is the first attempt to score it. Only then may
-    /// monitoring sample the row, which must not count twice.
+    /// Whether a live write, which drift monitoring counts, has stored the row, and this is the first attempt
+    /// to score it. Only then may monitoring sample the row, which must not count twice.
     is_live: bool,
 }
 
@@ -160,6 +161,7 @@ impl RescoreQueue {
             item.scores.take()?;
             item.is_live = false;
 
+            // The exponent is capped so that the shift cannot overflow.
             let backoff_us = (FIRST_BACKOFF_US << item.failures.min(32)).min(MAX_BACKOFF_US);
             item.due_us = now_us.saturating_add(backoff_us);
             if failed {

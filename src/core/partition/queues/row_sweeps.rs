@@ -14,7 +14,8 @@ use crate::{
     store::{Record, SHARDS, Writer},
 };
 
-/// The most steps that a sweep takes within `max_idle`, which make about eight rounds.
+/// The most steps that a sweep takes within `max_idle`. With the extra step that `RowSweep::new` adds, they
+/// make eight rounds.
 const STEPS: u64 = 8 * SHARDS as u64 - 1;
 
 /// The shortest pause between two steps, in microseconds.
@@ -72,7 +73,8 @@ impl RowSweep {
         let steps = max_idle_us.div_ceil(pause_us) + 1;
         let max_age = steps.div_ceil(SHARDS as u64) as u8;
 
-        // The first steps of the partitions are spread over one pause, so that they do not all sweep at once.
+        // The first steps of the partitions are spread over 256 slots within one pause, so that they do not
+        // all sweep at once.
         let next_step_us = env.now.mono_us + pause_us / 256 * u64::from(env.partition.0 % 256 + 1);
         RowSweep { max_idle_ms, pause_us, max_age, next_step_us, shard: 0, idle: Vec::new() }
     }

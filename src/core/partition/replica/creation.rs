@@ -21,7 +21,7 @@ pub(crate) enum Creation {
     Written(RowVersion),
     /// The row comes from the restore of one map, so its first write is not in this log.
     Restored {
-        /// The row's place in the order of admission; negative.
+        /// The row's place in the order of admission. It is negative, so it precedes all rows written since.
         rank: i64,
         /// Whether the restored latest row of its entity shows it.
         is_shown: bool,

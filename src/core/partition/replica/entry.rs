@@ -97,8 +97,8 @@ pub enum Change {
         /// The row after.
         new: Record,
     },
-    /// The lifetime of a row changes: its expiry, or the source tag by which a resync decides whether to
-    /// remove it. Its version stays.
+    /// The lifetime of a row changes: its expiry, or its source tag, by which a source that reads its whole
+    /// table again decides whether to remove it. Its version stays.
     Ttl {
         /// The map.
         map: MapId,
@@ -134,8 +134,8 @@ pub enum Change {
     EvictSessions(Box<[EvictedSession]>),
     /// A session has ended.
     EndSession(SessionId),
-    /// The window states of a map, the summaries behind its rolling features, get a new definition: series
-    /// are added, or become ready (rule 34).
+    /// The window states of a map, the summaries behind its rolling features, get a new definition:
+    /// aggregated values are added, or have been backfilled (rule 34).
     Define {
         /// The map.
         map: MapId,
@@ -151,7 +151,8 @@ pub enum Change {
     },
     /// The answers of the idempotency keys that were last used before this time are dropped (rule 85).
     ExpireKeys(Timestamp),
-    /// The oldest events of an outbox have been delivered to their partitions, and are dropped (rule 63).
+    /// The oldest events of an *outbox*, the queue of events for other partitions, have been delivered, and
+    /// are dropped (rule 63).
     Trim {
         /// The outbox.
         outbox: MapId,

@@ -34,7 +34,8 @@ pub enum DiskWrite {
     /// Record a commit point that no entry has carried. Without it, a copy on disk could not prove that its
     /// last entries were committed.
     Committed(Seq),
-    /// The replica has applied this purge: replace a snapshot from before it, which may hold erased data.
+    /// The replica has applied the *purge* of this catalog version, which follows an erasure of rows: replace
+    /// a snapshot from before it, which may hold erased data.
     Purged(CatalogVersion),
     /// Hand back the receipt once the log has all earlier writes, as safely as the node's durability mode
     /// requires.
@@ -73,8 +74,9 @@ enum Done {
 /// The relation between the replica's state in memory and its files on disk.
 ///
 /// A learner that gets a full copy passes through `Partial`, `Shipping`, `Copying` and `Logging`. In
-/// `Shipping` and `Copying`, `is_whole` says that the log begins with the generation's first entry, and so
-/// reproduces the rows without a snapshot.
+/// `Shipping` and `Copying`, `is_whole` says that the log begins with the first entry of the *generation*
+/// (the time since the partition was created, reset or recovered), and so reproduces the rows without a
+/// snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mode {
     /// The node keeps no rows on disk.

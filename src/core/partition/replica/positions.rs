@@ -1,8 +1,8 @@
 //! Positions: values that only rise, and that record how much of some input a partition has applied.
 //!
 //! Input that may arrive twice is made idempotent by a position. There is one for each split of a source
-//! (protocol rule 70), for each update job (rule 83), and for each partition that delivers events to this one
-//! (rule 64). Input at or below the position is skipped.
+//! connector, such as a Kafka topic partition (protocol rule 70), for each update job (rule 83), and for each
+//! partition that delivers events to this one (rule 64). Input at or below the position is skipped.
 //!
 //! Each position is a row of a hidden table, under the id of its split, job or partition, and changes in the
 //! same entry as the data that it counts. So it is replicated, logged, copied and checksummed with the rows.

@@ -22,7 +22,8 @@ pub struct Snapshot {
     pub parts: Vec<Part>,
     /// The uncommitted entries after it.
     pub tail: Vec<Arc<Entry>>,
-    /// The catalog version of the last purge that the state has applied.
+    /// The catalog version of the last purge, the deletion of logs that hold erased rows, that the state has
+    /// applied.
     pub purged: CatalogVersion,
 }
 
@@ -37,7 +38,7 @@ pub enum Part {
         time: Timestamp,
         /// The catalog as of that entry, with all maps.
         catalog: Arc<Cutover>,
-        /// The definitions of window states as of that entry.
+        /// The definitions of window states, the summaries behind rolling features, as of that entry.
         definitions: Definitions,
     },
     /// Rows of one map, or the records of one of its hidden tables.

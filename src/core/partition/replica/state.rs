@@ -69,8 +69,8 @@ impl ReplicaState {
         }
     }
 
-    /// Clears the state before a learner receives a copy. The copy brings the state up to the entry `at`, and
-    /// the entries after that arrive through the log.
+    /// Clears the state before a learner (a new replica) receives a copy. The copy brings the state up to the
+    /// entry `at`, and the entries after that arrive through the log.
     pub(crate) fn reset(
         &mut self,
         at: Position,
@@ -173,8 +173,8 @@ impl ReplicaState {
         self.apply_answer(entry.answered.as_ref(), entry.time);
     }
 
-    /// Applies a committed entry in the form in which a link has brought it. Returns `None` if it is
-    /// malformed.
+    /// Applies a committed entry in the packed form in which the primary has streamed it to this backup.
+    /// Returns `None` if it is malformed.
     ///
     /// The primary may have left out the row that a put replaces. It is then taken from this replica's store.
     #[inline]

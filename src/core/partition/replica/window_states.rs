@@ -9,9 +9,9 @@
 //!
 //! Window states are records in a table beside their map's ([`MapId::window_states`]), so they are copied,
 //! compared and counted as rows are. The version of such a record is the seq of the last entry that was
-//! folded into it. A learner relies on that, because it receives its copy of the window states and new
-//! entries at the same time. It holds the entries' changes back until the copy is complete, and then skips
-//! those that the copied state already has.
+//! folded into it. A *learner*, a new replica, relies on that, because it receives its copy of the window
+//! states and new entries at the same time. It holds the entries' changes back until the copy is complete,
+//! and then skips those that the copied state already has.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -33,7 +33,8 @@ pub struct Definition {
     pub ready: usize,
 }
 
-/// The definitions of all maps with rolling features, and of their [sections](MapId::section).
+/// The definitions of all maps with rolling features, and of their [sections](MapId::section), which are a
+/// map's windows over other entities than its own.
 pub type Definitions = BTreeMap<MapId, Arc<Definition>>;
 
 /// A change of one entity's window state. The key of its record is the entity.
@@ -130,7 +131,8 @@ impl Fold {
     }
 }
 
-/// The key of the window state that a row belongs to. The entity is the affinity of the row's key.
+/// The key of the window state that a row belongs to. The entity is the affinity of the row's key, the part
+/// that chooses its partition.
 pub(crate) fn entity_of(key: &Key) -> Result<Key> {
     Ok(Key::new(KeyRef::Bytes(key.affinity().unwrap_or_default()), None)?)
 }
@@ -190,8 +192,8 @@ impl WindowStates {
     pub(crate) fn define(&mut self, map: MapId, definition: &Arc<Definition>, store: &mut Writer) {
         store.change_maps(&[map.window_states(), map.delivery_watermarks()], &[]);
 
-        // A section has the windows of another entity, which may live in another partition. Its events get
-        // there through the map's outbox.
+        // The entity of a section may live in another partition. Its events get there through a queue, the
+        // map's outbox.
         let is_section = map != map.owner();
         if is_section {
             store.change_maps(&[map.outbox()], &[]);

@@ -42,8 +42,8 @@ pub(crate) struct ReplicaEnv {
     pub(crate) publishes: bool,
     /// The latest catalog that the node has. It takes effect through an entry of the log.
     pub(crate) latest: Arc<View>,
-    /// The end of the latest lease that this replica has granted, in any epoch. If it is promoted, it must
-    /// not serve before then.
+    /// The end of the latest *lease* that this replica has granted, in any epoch. That is its promise to the
+    /// primary that, if it is promoted, it does not serve before then.
     pub(crate) granted_until_us: u64,
     /// The end of the lease from the control leader. A primary needs it while it has no backup to grant one.
     pub(crate) control_lease_us: u64,
@@ -110,8 +110,9 @@ impl ReplicaEnv {
             return false;
         }
 
-        // The primary hears from the other replicas. A survey is also answered by former holders, nodes that
-        // keep an old copy but are no longer in the configuration.
+        // The primary hears from the other replicas. After a restart from disk, it also *surveys* former
+        // holders, nodes that keep an old copy but are no longer in the configuration, and accepts their
+        // answers.
         let mut replicas = in_sync.iter().chain(learners).chain(eligible);
         replicas.any(|replica| replica.join == frame.from) || matches!(frame.body, Body::Surveyed { .. })
     }

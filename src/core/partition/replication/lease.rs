@@ -2,8 +2,8 @@
 //!
 //! A primary that is cut off might not know that it has been replaced, and would return stale rows. So it
 //! serves only while every replica that could replace it has promised not to serve for a while. A replica
-//! makes that promise by answering a heartbeat. A primary without backups gets it from the control leader
-//! instead.
+//! makes that promise by answering a heartbeat. A primary without backups gets it from the leader of the
+//! cluster's Raft group instead.
 //!
 //! The end of the lease is kept in the store, where readers on other threads check it.
 
@@ -48,8 +48,9 @@ impl Lease<'_> {
             Phase::TakingOver { .. } | Phase::HandingOver(HandOver::Proposed { .. }) => 0,
         };
 
-        // Expired rows are not removed while there is no lease, so many may be overdue after an outage. The
-        // store hides those that have expired by now, until the primary has removed them (rule 108).
+        // Expired rows are not removed while there is no lease, so many may be overdue after an outage. When
+        // serving resumes, the store hides those that have expired by now, until the primary has removed them
+        // (rule 108).
         if !self.store.leased(self.env.now.mono_us) {
             self.store.set_serving_since(self.time);
         }

@@ -70,8 +70,8 @@ enum Carrier {
     /// Frames, of which the replica has acknowledged none since it was detached.
     Probe,
     /// Frames. `detached_at` is the last entry that the replica had acknowledged by link. It is not attached
-    /// again before that commits, because it would hold back the link's commit mark, and so the other
-    /// partitions.
+    /// again before that commits. Otherwise it would hold back the link's *commit mark*, the one commit point
+    /// that the link sends for all of its partitions.
     Frames { detached_at: Seq },
     /// Frames, of which no new ones are sent, so that a link can take over. The link's `Attach` record could
     /// overtake those in flight.

@@ -9,8 +9,8 @@ use embergrid_types::Seq;
 /// The phases of a primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
-    /// It commits the uncommitted entries that it has inherited, but not before the previous primary's lease
-    /// has run out.
+    /// It commits the uncommitted entries that it has inherited, but not before the previous primary's
+    /// *lease*, its right to serve reads for a while, has run out.
     TakingOver {
         /// The latest end of that lease.
         from_us: u64,

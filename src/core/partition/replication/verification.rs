@@ -49,9 +49,9 @@ pub(crate) struct Survey {
     answered: BTreeSet<NodeId>,
     /// The nodes that are ahead. The primary yields to one of them, and must not serve in this epoch.
     ahead: BTreeSet<NodeId>,
-    /// Whether the primary has proposed to go on without the silent nodes. Then it must not serve in this
-    /// epoch either: a learner would get entries beyond the end that the proposal names, and would later seem
-    /// to have diverged.
+    /// Whether the primary has proposed to go on without the silent nodes. Then it must not serve before the
+    /// next configuration (*epoch*) either: a new replica would get entries beyond the end that the proposal
+    /// names, and would later seem to have diverged.
     is_waiving: bool,
     /// Whether a copy has committed entries that this primary lacks.
     is_stale: bool,

@@ -49,7 +49,8 @@ pub(crate) fn with_features(
     let differs = |column: usize| before.differs(&after, column);
     let mut editor = Editor::new(schema, filled)?;
 
-    // Each score that has read a changed column becomes stale or void.
+    // Each score that has read a changed column becomes stale or void. The row's lineage has an entry for
+    // each binding (a model tied to the map) that has scored it. `Editor::mark` sets the stale flag.
     let mut voided = SmallVec::<[BindingId; 2]>::new();
     let mut stale = Vec::new();
     for entry in old.lineage() {
@@ -84,6 +85,8 @@ pub(crate) fn with_features(
     let unscored = old.unscored() || !voided.is_empty();
     let new = Record::new(&Parts { value: &value, lineage, unscored, ..old.parts() });
 
+    // The scores that were computed from a void one are removed too, except (`false`) those that a decision
+    // rests on.
     let is_void =
         |column: usize| voided.iter().filter_map(|id| map.owner(*id)).any(|binding| binding.fills(column));
     map.without_later_scores(&new, is_void, false)

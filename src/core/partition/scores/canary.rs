@@ -1,12 +1,14 @@
 //! Canaries: the choice of the revision of a binding that serves a write (protocol rule 80).
 //!
-//! During a rollout a binding has two revisions, the *stable* one and the *candidate*. Its map then has two
-//! views: the stable view, and within that the view of the map as it would be after the candidate's
-//! promotion. A canary assigns a share of the entities to the candidate, by their hash. A write is scored and
-//! decided wholly under one of the two views, so a row never mixes the revisions.
+//! A *binding* scores and decides the rows of a map with a model and rules. During a rollout it has two
+//! revisions, the *stable* one and the *candidate*. Its map then has two *views*, or compiled definitions:
+//! the stable view, and within that the view of the map as it would be after the candidate's promotion. A
+//! canary assigns a share of the entities to the candidate, by their hash. A write is scored and decided
+//! wholly under one of the two views, so a row never mixes the revisions.
 //!
 //! If the candidate fails on a row, the write starts again under the stable view. Live writes report the
-//! revision that has served them, and the guards of the rollout count these reports.
+//! revision that has served them. The *guards* of the rollout, the limits by which it goes on or is rolled
+//! back, count these reports.
 
 use std::sync::Arc;
 
@@ -100,7 +102,8 @@ impl MapView {
         split.includes(key, row).then_some(&candidate.view)
     }
 
-    /// Whether a row's lineage says that the stable revision has refused to score it.
+    /// Whether a row's lineage, the record of the bindings that have scored it, says that the stable revision
+    /// has refused the row.
     ///
     /// Such a row is exempt from the canary. The candidate's view would take the refusal for that of a former
     /// definition of the binding, and drop it.

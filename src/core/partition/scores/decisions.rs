@@ -1,9 +1,10 @@
 //! Decisions: the outcomes, such as `decline`, that the rules of a map's bindings give a scored row (protocol
 //! rule 78).
 //!
-//! A [`Decider`] has the compiled rules of one binding. This file applies them to a row that is being
-//! written. It also finds out which scores of a stored row a decision *rests on*. Those scores are the
-//! evidence for the decision, so later writes and jobs keep them as long as the decision stays.
+//! A *binding* ties a model, rules or both to a map, and a [`Decider`] has the compiled rules of one binding.
+//! This file applies them to a row that is being written. It also finds out which scores of a stored row a
+//! decision *rests on*. Those scores are the evidence for the decision, so later writes and jobs keep them as
+//! long as the decision stays.
 
 use std::sync::Arc;
 
@@ -121,8 +122,9 @@ impl MapView {
             Some(entry) if entry.is_decisive => true,
             // A job has added the score after the row was decided.
             Some(entry) if entry.job.is_some() => false,
-            // The lineage does not tell if the score was late, or if the binding was deleted and created
-            // again. So it counts whether the present rules read a score that the row has.
+            // The lineage has no answer for a score that was late, or whose binding was deleted and created
+            // again. The decision then counts as resting on any score that the row has and the present rules
+            // read.
             _ => binding
                 .outputs
                 .iter()

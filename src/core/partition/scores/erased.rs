@@ -5,8 +5,9 @@
 //! that it came from, by which the erasure finds it.
 //!
 //! Clearing the copy is not enough. Computed columns may be derived from it, and two kinds of text may quote
-//! it: the stored reasons for a score, and the message with which a model has refused the row. The scores and
-//! decisions themselves stay.
+//! it: the stored *reasons*, which explain a score by the values of its inputs, and the message with which a
+//! model has refused the row. The scores and decisions themselves stay. If their inputs change, they are
+//! flagged as *stale*.
 
 use embergrid_api::report::reasons::StoredReasons;
 use embergrid_base::row::{CONTEXT, Editor, RowRef, Scalar, Schema};
@@ -70,7 +71,8 @@ impl MapView {
         let mut editor = Editor::new(row.schema(), record.value())?;
         let mut lineage = record.parts().lineage;
 
-        // The inputs of a retired computed column are unknown, so any of these may derive from the value.
+        // A retired computed column has been removed from the map's definition. Its inputs are unknown, so it
+        // may derive from the value.
         let retired = self.map.enrichment.computed.iter().filter(|column| column.is_retired);
         editor.unset(retired.filter_map(|column| row.schema().column(&column.name)))?;
 
@@ -106,8 +108,10 @@ impl MapView {
 }
 
 /// The part of a row that the reply to a put shows: its scores, its decisions and the status of its context,
-/// without quoted values. A purge reduces the rows in the answers that are kept for retries to this, if they
-/// have been overwritten since.
+/// without quoted values.
+///
+/// The answers that are kept for retries hold rows too. The *purge* that follows an erasure reduces such a
+/// row to this part, if the stored row has been overwritten since.
 ///
 /// The result is no stored row, and so has no version.
 pub(crate) fn only_scores(schema: &Schema, record: &Record) -> Result<Record> {

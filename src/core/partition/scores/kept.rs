@@ -2,7 +2,8 @@
 //!
 //! A write that only adds a label, or repeats a row, must not replace the score that a client has acted on by
 //! that of a newer model. So before a write is scored, [`KeptScores`] works out what it takes over from the
-//! old row. The bindings that are left score the new row. The rules are these:
+//! old row. The other *bindings*, each of which ties a model or rules to the map, score and decide the new
+//! row. The rules are these:
 //!
 //! 1. A score is kept as long as the values that it was computed from are the same.
 //! 2. A decision is kept unless the write changes one of its inputs. Some writes, such as those of most
@@ -59,7 +60,8 @@ pub(crate) struct KeptScores {
 /// The inputs of one pass of [`KeptScores::keep_scores`].
 struct Keeping<'a, 'w> {
     write: &'a Overwrite<'w>,
-    /// The stable view of the map. During a rollout, `write.map` may be the candidate's.
+    /// The compiled map without the candidate revision of a rollout. `write.map` may have the candidate
+    /// instead.
     stable: &'a MapView,
     /// The scores that the write has got so far.
     computed: &'a ScoreSet,
@@ -350,7 +352,7 @@ impl KeptScores {
         self.bindings.push(binding.id);
     }
 
-    /// Keeps the stored reasons of a binding, which explain its score (protocol rule 79).
+    /// Keeps the stored reasons of a binding: the features that explain its score (protocol rule 79).
     fn keep_reasons(&mut self, write: &Overwrite<'_>, binding: &Compiled) {
         let Some(reasons) = &binding.reasons else { return };
         if write.before.is_null(reasons.column) {

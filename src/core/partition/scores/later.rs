@@ -1,9 +1,10 @@
 //! The *later* scores of a stored row: those that were computed from its other scores (protocol rule 102).
 //!
-//! In a chain of models, a later binding reads the score of an *earlier* one. For example, a classifier reads
-//! an embedding. So whatever happens to a score has to be passed down the chain. If a job or a late score
-//! replaces it, the later scores are removed and computed again. If it becomes *stale*, which means that it
-//! is kept although its inputs have changed, the later scores become stale too.
+//! A *binding* scores the rows of a map with a model, and a row's *lineage* has an entry for each binding
+//! that has scored it. In a chain of models, a later binding reads the score of an *earlier* one. For
+//! example, a classifier reads an embedding. So whatever happens to a score has to be passed down the chain.
+//! If a job or a late score replaces it, the later scores are removed and computed again. If it becomes
+//! *stale*, which means that it is kept although its inputs have changed, the later scores become stale too.
 
 use std::sync::Arc;
 
@@ -60,7 +61,8 @@ impl MapView {
             return self.null_columns(stable, record).next().is_none();
         };
 
-        // During a canary, the versions of both revisions serve the map.
+        // During a canary, a candidate revision of the binding scores a share of the rows, so its model
+        // version serves the map too.
         let scored_by = (stable.model_under(entry.binding), entry.model_version);
         let has_same_model = |binding: &Compiled| (&*binding.model.name, binding.model.version) == scored_by;
         if let Some(candidate) = &self.candidate
@@ -92,7 +94,7 @@ impl MapView {
         Ok(())
     }
 
-    /// Marks the score columns `stale` of a row as stale, and with them the later scores that depend on them.
+    /// Sets the stale flag on the score columns in `stale`, and on the later scores that depend on them.
     pub(super) fn mark_stale_scores(&self, editor: &mut Editor<'_>, record: &Record, stale: &[usize]) {
         editor.mark(stale.iter().copied());
         for binding in self.dependents(record, |column| stale.contains(&column)) {

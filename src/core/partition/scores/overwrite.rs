@@ -3,8 +3,8 @@
 //!
 //! A row has three kinds of columns. Clients write the *data* columns. The grid fills the *derived* ones:
 //! rolling features, computed columns, and the *sections* of context, each of which is read from another
-//! partition under a key that the row gives. Bindings fill the *score* columns. [`Overwrite`] answers two
-//! questions about a column, which agree for data columns:
+//! partition under a key that the row gives. *Bindings*, which tie models to the map, fill the *score*
+//! columns. [`Overwrite`] answers two questions about a column, which agree for data columns:
 //!
 //! - [`differs`](Overwrite::differs): does it have another value than before?
 //! - [`changes`](Overwrite::changes): has the writer changed anything that it is made from? For example, a

@@ -1,8 +1,9 @@
 //! Sets and clears the flag that a row is owed *reasons*: the features that have moved its score most
 //! (protocol rule 79).
 //!
-//! No write waits for reasons. If a binding stores them, and its condition selects the row, the new score
-//! gets a flag in its entry of the row's lineage. The flag names the revision of the binding that owes the
+//! No write waits for reasons. A *binding*, which ties a model to a map, may be set to store them for the
+//! rows that meet a condition. The new score of such a row gets a flag in its entry of the row's *lineage*,
+//! the record of where each score comes from. The flag names the revision of the binding that owes the
 //! reasons. The primary has them computed in the background, and a later log entry stores them and clears the
 //! flag.
 

@@ -3,11 +3,12 @@
 //! A partition runs no model itself. It emits a request with a [`Ticket`], and the result comes back later as
 //! an input with the same ticket. By then the write may have timed out, the model may have been replaced, or
 //! the partition may have another primary. So [`ScoreRequests`] knows the tickets that are still valid, and
-//! the requester of each. Requests for reasons and for the runs of entry processors use the same tickets.
+//! the requester of each. Requests for *reasons*, which explain a score, and for the runs of *entry
+//! processors*, which are user code that changes a row, use the same tickets.
 //!
-//! A [`ScoreSet`] collects the results for one row, from all bindings that are to score it. In a chain of
-//! models, a *later* binding reads the score of an *earlier* one. The bindings are therefore requested in
-//! *stages*, each when the one before has answered (protocol rule 102).
+//! A [`ScoreSet`] collects the results for one row, from all *bindings* (models tied to its map) that are to
+//! score it. In a chain of models, a *later* binding reads the score of an *earlier* one. The bindings are
+//! therefore requested in *stages*, each when the one before has answered (protocol rule 102).
 
 use std::sync::Arc;
 
@@ -366,7 +367,8 @@ impl ScoreSet {
         self.lineage().map(|entry| map.mark_reasons(entry, key, row))
     }
 
-    /// The entries for the row's lineage, one for each binding that has scored or refused it.
+    /// The entries for the row's lineage, which records where its scores come from: one for each binding that
+    /// has scored or refused it.
     pub(crate) fn lineage(&self) -> impl Iterator<Item = Lineage<'_>> {
         self.slots.iter().filter_map(|(binding, slot)| match slot {
             ScoreSlot::Computed(_) => {

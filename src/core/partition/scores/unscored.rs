@@ -1,5 +1,7 @@
 //! Tells why the scores of a stored row are null. Replies show the [`Cause`] to the client, who needs to know
 //! whether to wait, to correct the row, or to run a job.
+//!
+//! Scores come from *bindings*, each of which ties a model to a map, and fills some columns of its rows.
 
 use embergrid_base::row::{RowRef, enrichment::ContextStatus};
 
@@ -24,7 +26,8 @@ pub enum Cause<'a> {
     Refused(&'a str),
     /// The row was written before the binding was applied.
     BeforeBinding,
-    /// The row was loaded as history, and is scored after its replay (protocol rule 67).
+    /// The row was loaded as history, that is, as old data. It is scored once a backfill job has computed its
+    /// features (protocol rule 67).
     AwaitingBackfill,
 }
 

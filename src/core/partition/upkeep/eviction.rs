@@ -34,7 +34,8 @@ pub struct Eviction {
     pub map: Option<MapId>,
     /// The bytes to free. One eviction may free fewer, or exceed them by its last row.
     pub bytes: u64,
-    /// Rows that were written by this entry or later are spared: the eviction frees memory for them.
+    /// Rows that were written by this entry or later are spared, because the eviction is to free memory for
+    /// those very rows.
     pub spares_from: Seq,
 }
 

@@ -30,6 +30,7 @@ impl Expiration<'_> {
     /// Expires the rows that are due, up to the limits for one tick.
     pub(crate) fn expire_due(&mut self, effects: &mut Vec<Effect>) {
         let log = &mut self.path.log;
+        // An operator may have set partition time back, which must not make rows count as overdue.
         log.follow_time_back();
         let now = log.partition_time();
         if log.maintenance.expiry.next().is_none_or(|next| next > now) {
@@ -69,7 +70,8 @@ impl Expiration<'_> {
             return;
         }
 
-        // A write that holds the lock of the key was resolved over this row, so the row has to stay for now.
+        // A write that holds the lock of the key has computed its result from this row, so the row has to
+        // stay for now.
         if table.locks.is_free(MapKeyHash::of(map, due.hash)) || Mutant::ExpiresBusyRows.is_on() {
             self.path.append_expiry(map, latest, effects);
         } else {

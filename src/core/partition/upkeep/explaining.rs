@@ -19,8 +19,8 @@ use crate::{
     store::Record,
 };
 
-/// The most queued scores that one call handles. The flags of a deleted binding are cleared without a
-/// request, and there may be millions of them.
+/// The most queued scores that one call handles. If their binding, which ties the model to the map, has been
+/// deleted, the flags are cleared without a request, and there may be millions of them.
 const MAX_STEPS: usize = 16;
 
 /// The parts of a primary that work on the reasons queue.
@@ -45,6 +45,7 @@ impl Explaining<'_> {
 
             match self.task(map, &owed) {
                 Some(task) => effects.push(Effect::Explain(task)),
+                // No reasons can be stored, so the flag is only cleared.
                 None => self.store(map, None, effects),
             }
         }

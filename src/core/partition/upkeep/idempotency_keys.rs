@@ -16,8 +16,8 @@ use crate::partition::{
 /// Keys outlive their window by up to this time, so that one entry expires all keys of such an interval.
 const EXPIRY_INTERVAL_MS: i64 = 1_000;
 
-/// The partition time at which the next entry that expires keys is due. `None` if there are no keys, or the
-/// last such entry has not committed yet.
+/// The time at which the next entry that expires keys is due, in partition time: the time of day that the
+/// log's entries carry. `None` if there are no keys, or the last such entry has not committed yet.
 pub(crate) fn next_expiry(sessions: &Sessions, limits: &Limits) -> Option<Timestamp> {
     let kept_ms = i64::from(limits.idempotency_window_ms) + EXPIRY_INTERVAL_MS;
     sessions.oldest_key().map(|used_at| Timestamp(used_at.0.saturating_add(kept_ms)))

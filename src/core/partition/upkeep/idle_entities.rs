@@ -1,7 +1,8 @@
 //! Drops the window states of idle entities, through entries of the log (protocol rule 33).
 //!
 //! A window state summarizes the recent events of one entity, such as a card. It has an expiry time, which
-//! every event moves on. After that time, no event that arrives on time could read anything of it.
+//! every event extends. After that time, the state is too old for the window of any event that arrives on
+//! time.
 //!
 //! The primary finds the expired states by a slow sweep, one shard in each step. An expiry queue, as rows
 //! have, would add a third to their memory.

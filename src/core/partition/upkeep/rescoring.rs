@@ -1,9 +1,10 @@
 //! Late scoring: computes the scores that stored rows are still owed (protocol rules 10 and 23).
 //!
-//! A row is stored without a score if the binding is asynchronous, or if the model has missed its deadline.
-//! The row then carries a flag, and enters the primary's rescore queue. [`Rescoring::request_due`] requests
-//! its scores from the node, and [`Rescoring::handle_result`] collects them. When all have been answered, one
-//! log entry adds them to the row.
+//! A *binding* scores the rows of a map with a model. A row is stored without a score if the binding is
+//! asynchronous, or if the model has missed its deadline. The row then carries a flag, and enters the
+//! primary's rescore queue. [`Rescoring::request_due`] requests its scores from the node, and
+//! [`Rescoring::handle_result`] collects them. When all have been answered, one log entry adds them to the
+//! row.
 //!
 //! The row is not locked meanwhile. A write that replaces it cancels its requests, and scores are added only
 //! to the row version that they were computed from.
@@ -12,7 +13,7 @@
 //! - In a chain of models, a *later* binding reads the score of an *earlier* one. So scores are requested in
 //!   *stages*, and a new earlier score replaces the later ones (rule 102).
 //! - During a rollout, a *canary* assigns some rows to the candidate revision of a binding. They are scored
-//!   under the candidate's view of the map instead of the *stable* one (rule 80).
+//!   under the candidate's *view* (compiled definition) of the map instead of the *stable* one (rule 80).
 
 use std::mem;
 
@@ -118,7 +119,8 @@ impl Rescoring<'_> {
             return;
         }
 
-        // The models of this stage get the row with the results of the earlier stages.
+        // The models of this stage get the row with the results of the earlier stages. The set has a lineage
+        // entry for each result, so it has none in the first stage.
         let mut value = Draft::Shared(Bytes::from_owner(Value(record.clone())));
         if scores.lineage().next().is_some() {
             scores.fill_row_or_refuse(map, &mut value, &[]);
@@ -199,8 +201,9 @@ impl Rescoring<'_> {
         let (map_id, key) = row;
         let Some(map) = self.view.maps.get(map_id) else { return };
 
-        // The stored scores that were computed from a replaced one are void. Removing them fails only for a
-        // row that is too long, and such a row cannot take the new scores either.
+        // The stored scores that were computed from a replaced one are removed, except (`false`) those that a
+        // decision rests on. That fails only for a row that is too long, and such a row cannot take the new
+        // scores either.
         let is_replaced = |column: usize| scores.computed().any(|(binding, _)| binding.fills(column));
         let base = map.without_later_scores(record, is_replaced, false).unwrap_or_else(|_| record.clone());
 

@@ -1,8 +1,9 @@
 //! The view of a map under the candidate revision of one of its bindings (protocol rule 80).
 //!
-//! During a rollout, a binding has a *candidate* revision beside its stable one. The map is then compiled a
-//! second time, as if the candidate had been promoted. As a *canary*, the candidate serves a share of the
-//! writes, which use that view throughout. As a *shadow* it serves none, and is only compared with the stable
+//! A *binding* ties a model to a map, and a *view* is the compiled form of the map with its bindings. During
+//! a rollout, a binding has a *candidate* revision beside its stable one. The map is then compiled a second
+//! time, as if the candidate had been promoted. As a *canary*, the candidate serves a share of the writes,
+//! which use that view throughout. As a *shadow* it serves none, and is only compared with the stable
 //! revision.
 
 use std::sync::Arc;

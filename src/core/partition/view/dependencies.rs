@@ -1,7 +1,8 @@
 //! The definitions that a [`MapView`](super::MapView) is compiled from.
 //!
-//! Most changes of the catalog leave most maps alone. So each compiled map remembers its [`Dependencies`],
-//! and the next version of the view shares it while these compare as equal.
+//! A node compiles each version of the catalog into a *view*, but most changes of the catalog leave most maps
+//! alone. So each compiled map remembers its [`Dependencies`], and the next version of the view shares it
+//! while these compare as equal.
 
 use std::sync::Arc;
 
@@ -15,13 +16,14 @@ use embergrid_types::Result;
 pub(super) struct Dependencies {
     /// The cluster, which also fixes the number of partitions.
     cluster: u64,
-    /// The map, those that it looks up, and its latest map.
+    /// The map, those that it looks up, and its latest map, which has the newest event of each entity.
     maps: Vec<Arc<Map>>,
-    /// The map's bindings, with their candidates.
+    /// The bindings that tie models to the map, with the candidate revisions that are being rolled out.
     bindings: Vec<Arc<Binding>>,
     /// The model versions that those bindings and candidates run.
     models: Vec<Arc<ModelVersion>>,
-    /// The retired columns that hold the outcomes of decisions, according to the revision log.
+    /// The columns in which earlier revisions of bindings have stored the outcomes of decisions, and that no
+    /// binding fills any more.
     pub(super) retired_outcomes: Vec<usize>,
 }
 

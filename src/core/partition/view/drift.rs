@@ -1,9 +1,9 @@
 //! The properties of a map that drift monitoring depends on.
 //!
-//! Drift monitoring watches for changes in the data of live writes. Among other things it counts *shares* of
-//! labels: the rows in which a label such as `is_fraud` is set, and for a text label the rows of each class.
-//! A label often arrives in a later write than its row, so each write reports only the shares that it adds
-//! its row to.
+//! Drift monitoring watches for changes in the data of live writes. Among other things it watches *labels*,
+//! the columns whose value becomes known after a row was scored. It counts their *shares*: the rows in which
+//! a label such as `is_fraud` is set, and for a text label the rows of each class. A label often arrives in a
+//! later write than its row, so each write reports only the shares that it adds its row to.
 
 use embergrid_base::row::{RowRef, Scalar, Schema};
 use embergrid_definitions::expr::Periodicity;
@@ -30,8 +30,8 @@ impl MapView {
         Periodicity::new(schema, self.enricher.iter().flat_map(|enricher| enricher.computed.iter()))
     }
 
-    /// The shares of labels that the row `new` counts in, and the row `old` did not. A map without bindings
-    /// reports none.
+    /// The shares of labels that the row `new` counts in, and the row `old` did not. A map that no model
+    /// scores and no rules decide reports none.
     pub(crate) fn new_labels(&self, old: Option<&Record>, new: &Record) -> impl Iterator<Item = NewLabel> {
         let is_bound = !self.bindings.is_empty() || !self.deciders.is_empty();
         let enricher = if is_bound { self.enricher.as_deref() } else { None };

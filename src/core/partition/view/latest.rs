@@ -65,8 +65,8 @@ impl LatestPlan {
         }))
     }
 
-    /// The key of an entity's latest row. `entity` is the affinity of its events, the part of their keys that
-    /// determines their partition. The result has the same placement hash, so the latest row is in that
+    /// The key of an entity's latest row. `entity` is the *affinity* of its events, the part of their keys
+    /// that determines their partition. The result has the same placement hash, so the latest row is in that
     /// partition too.
     pub(crate) fn key_of(&self, entity: &[u8]) -> Option<Key> {
         let text = str::from_utf8(entity).ok()?;
@@ -77,7 +77,8 @@ impl LatestPlan {
         }
     }
 
-    /// The key of an entity's window state, given the key of its latest row.
+    /// The key of an entity's window state, the summary of its recent events, given the key of its latest
+    /// row.
     pub(crate) fn entity_of(key: &Key) -> Option<Key> {
         entity_key(key.payload().into()).ok()?
     }

@@ -66,8 +66,8 @@ impl MapView {
     /// The sections in which the rows of a batch count in their order: those with windows over rows, and not
     /// over labels.
     ///
-    /// The sender of a batch ranks the rows that share a window state of such a section, so that each counts
-    /// exactly those before it (protocol rule 93).
+    /// The sender of a batch ranks the rows that share a window state of such a section (the same merchant,
+    /// for example), so that each counts exactly those before it (protocol rule 93).
     pub fn ordered_sections(&self) -> impl Iterator<Item = &Section> {
         self.enricher.iter().flat_map(|enricher| enricher.active()).filter(|section| section.counts_rows())
     }
@@ -134,11 +134,12 @@ impl MapView {
         }
     }
 
-    /// The view by which to encode the reply to a write that was validated against this one.
+    /// The view (the compiled definition of the map) by which to encode the reply to a write that was
+    /// validated against this one.
     ///
     /// The partition may have switched to a later version of the catalog before it executed the write. The
-    /// reply can then have a schema, a score or a decision that this view does not know. Only in that case is
-    /// the result the map in the `newest` view.
+    /// reply can then have a schema, a score or a decision that this view does not know. In that case this
+    /// returns the map's view in `newest`, and otherwise `self`.
     pub fn for_reply<'a>(self: &'a Arc<Self>, newest: &'a View, outcome: &Outcome) -> &'a Arc<Self> {
         if outcome.record.is_none() && outcome.old.is_none() {
             return self;
@@ -168,7 +169,8 @@ impl MapView {
         row.is_ok_and(|row| matches!(enricher.status(row), Some(ContextStatus::Missed(_))))
     }
 
-    /// Adds a hint to the error of an update that has found no row, if the update may have been a label.
+    /// Adds a hint to the error of an update that has found no row, if the map has labels: the update may be
+    /// a label, such as `is_fraud`, that has arrived before its row.
     pub fn explain_missing_row(&self, error: Error) -> Error {
         if error.class != Class::NotFound || self.map.enrichment.labels.is_empty() {
             return error;

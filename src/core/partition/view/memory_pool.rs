@@ -1,8 +1,8 @@
 //! The memory pool of a map with a `max_memory`, on one node (protocol rule 109).
 //!
 //! Every partition has an equal share of the limit. The primaries of a node put their shares into one pool,
-//! and count their bytes against it. So a partition with a popular affinity can use what the others leave,
-//! and no node has to ask another.
+//! and count their bytes against it. So a partition that gets more than its share of the keys can use what
+//! the others leave, and no node has to ask another.
 //!
 //! The primaries belong to several workers, so the two sums are atomic. Relaxed ordering is enough: a worker
 //! that reads a stale sum only accepts or refuses one write more.

@@ -53,7 +53,8 @@ pub struct View {
     pub version: CatalogVersion,
     /// The maps.
     pub maps: BTreeMap<MapId, Arc<MapView>>,
-    /// The layouts of all window states, by the map or the section of context that keeps them. They are
+    /// The layouts of all window states, which summarize the recent events of entities. The key is the map,
+    /// or the section of its context (a group of windows over another entity) that keeps them. They are
     /// listed here so that a cut-over need not visit every map.
     pub layouts: BTreeMap<MapId, Arc<Layout>>,
     /// The `max_idle` of the maps that have one, listed for the same reason.
@@ -120,7 +121,8 @@ pub struct MapView {
     pub deciders: Vec<Arc<Decider>>,
     /// The rolling features of its own entity.
     pub rolling: Option<Arc<Plan>>,
-    /// Its labels, context and computed columns.
+    /// Its labels, its context (the values that its writes read from other partitions) and its computed
+    /// columns.
     pub enricher: Option<Arc<Enricher>>,
     /// The columns that windows read, whether of its own entity or of others.
     pub(crate) window_inputs: BTreeSet<usize>,

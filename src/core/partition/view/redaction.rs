@@ -1,9 +1,9 @@
-//! Redaction of replies for writers without the grant `read`.
+//! Redaction of replies for writers that lack the grant (permission) `read` on the map.
 //!
 //! A put's reply has no columns but its scores and decisions. It could still leak in three ways:
-//! - The reason why a binding refuses a row may quote an input, as in `the feature customer_country is "DE",
-//!   a category that the model does not know`. If that input is *context*, a value from other rows, the
-//!   writer may not see it.
+//! - The reason why a *binding*, a model tied to the map, refuses a row may quote an input, as in `the
+//!   feature customer_country is "DE", a category that the model does not know`. If that input is *context*,
+//!   a value from other rows, the writer may not see it.
 //! - The rule behind a decision would teach a writer how to evade it, and so would an expression that an
 //!   error quotes.
 //! - The name of a column in which the write differs from the stored row would help to guess that row.

@@ -34,7 +34,7 @@ pub struct SplitView {
 }
 
 /// The treatment of a source's records. The default is right for a source that reads a topic into a state
-/// map.
+/// map, whose rows every write replaces.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct SourceRules {
     pub(crate) id: ConnectorId,
@@ -47,10 +47,12 @@ pub(crate) struct SourceRules {
     /// The indices of the columns that the map's updating sources name in their `set`. A null in one of them
     /// leaves the stored value.
     pub(crate) set_by_others: Vec<usize>,
-    /// Whether every absent field leaves the stored value. That is so in an event map, and where another
-    /// source updates the map without `set`, and so may set any column.
+    /// Whether every absent field leaves the stored value. That is so in an event map, whose rows the first
+    /// write fixes. It is also so if another source updates the map without `set`, and may therefore set any
+    /// column.
     pub(crate) keeps_absent: bool,
-    /// The indices of the labels that belong to the source, and follow its upstream table.
+    /// The indices of the labels (columns whose values come after the row was scored) that belong to the
+    /// source, and follow its upstream table.
     pub(crate) labels: Vec<usize>,
     /// The effect of a record that says that its row was deleted upstream.
     pub(crate) on_delete: OnDelete,

@@ -1,9 +1,9 @@
 //! Update jobs, compiled for the schemas of their maps (protocol rule 83).
 //!
-//! An update job applies a SQL update or an entry processor to all rows that match a condition. The job only
-//! finds the keys. The primary evaluates the condition again and changes each row, as it does for a client's
-//! write. So the compiled job is part of the catalog's view, and a primary begins a row only while its view
-//! has the job as running.
+//! An update job applies a SQL update or an *entry processor*, a user's WebAssembly module, to all rows that
+//! match a condition. The job only finds the keys. The primary evaluates the condition again and changes each
+//! row, as it does for a client's write. So the compiled job is part of the *view*, the compiled catalog that
+//! partitions work with, and a primary begins a row only while its view has the job as running.
 
 use std::sync::Arc;
 

@@ -27,8 +27,8 @@ use crate::{
     store::{Parts, Record, SourceTag},
 };
 
-/// The expiry of a written row, and its source tag. The tag names the source that has put the row, so that a
-/// resync of that source can remove the row before it expires.
+/// The expiry of a written row, and its source tag. The tag names the source connector that has put the row.
+/// When that source reads its whole table again, it can thus remove the rows that are gone from the table.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Lifetime {
     /// The row expires after this time to live, counted from its entry. With `None`, it never does.
@@ -177,7 +177,7 @@ fn missing_row_error(update: &Update, map: &MapView) -> Error {
     if sets_label { map.explain_missing_row(error) } else { error }
 }
 
-/// The outcome of an operation that leaves the row as it is.
+/// The outcome of an operation that leaves the row as it is. With `want_old`, it includes that row.
 fn not_applied(current: Option<&Record>, want_old: bool) -> Outcome {
     Outcome {
         applied: false,

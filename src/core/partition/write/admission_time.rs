@@ -1,8 +1,9 @@
 //! The admission time of a new event: the moment at which the grid came to know it (protocol rule 67).
 //!
-//! A live event counts the events that were admitted before it, whatever their event times. A backfill has to
-//! give an old row the features that it would have got live, so it replays the events of all partitions in
-//! the order of their admission times. Each row stores that time in a hidden column.
+//! A live event counts the events that were admitted before it, whatever their event times. A *backfill*, the
+//! job that computes features for stored rows, has to give an old row the features that it would have got
+//! live. So it replays the events of all partitions in the order of their admission times. Each row stores
+//! that time in a hidden column.
 
 use embergrid_base::row::{ADMITTED, RowRef};
 use embergrid_definitions::{enrich::check_admission, rolling::Plan};
@@ -37,8 +38,8 @@ pub(super) fn admission_time(
 ) -> Result<i64> {
     let now_us = now_us(log);
 
-    // History says itself when its rows became known. Without that, a row counts as known from its event time
-    // on.
+    // A row of history (old data that is loaded) states when it became known. If it does not, it counts as
+    // known from its event time on.
     if op.policy.defers_context {
         let stated_us = plan.admitted_us(row);
         check_admission(ADMITTED, stated_us, plan.stated_time(row), now_us)?;

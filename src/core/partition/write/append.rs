@@ -25,10 +25,10 @@ pub(crate) struct Completion {
     pub(crate) changes: Changes,
     /// The longest wait of a client's reply for the delivery of those events, in microseconds.
     pub(crate) delivery_wait_us: u64,
-    /// Whether the write's event is older than its entity's newest, but within the lateness.
+    /// Whether the write's event is older than its entity's newest, but not too late to get its features.
     pub(crate) is_late: bool,
-    /// The first fixed column in which a source's record differs from the stored event, which keeps its
-    /// value.
+    /// The first column in which a source's record differs from the stored event although it may not change
+    /// it. The stored value stays.
     pub(crate) differing_column: Option<usize>,
 }
 
@@ -75,6 +75,7 @@ impl Stage {
 }
 
 impl WritePath<'_> {
+    /// Ends an operation in the way that its issuer needs: see the module head.
     #[inline]
     pub(super) fn append(
         &mut self,

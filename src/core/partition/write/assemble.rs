@@ -3,11 +3,13 @@
 //! The write arrives with its values, features and context, and has waited for its scores. This stage adds:
 //!
 //! - The new scores, and those that the write keeps of the row that it replaces.
-//! - The *decisions*, which the rules of a binding derive from the row and its scores (protocol rule 78).
+//! - The *decisions*, which the rules of a binding (which ties a model to a map) derive from the row and its
+//!   scores (protocol rule 78).
 //! - The *lineage*, which records the binding and model version behind each score.
 //!
 //! A write that lacks a required score is refused here, and a dry run is answered. Otherwise the row goes
-//! into one entry together with its events.
+//! into one entry together with its *events*, its contributions to the rolling features of its own entity and
+//! of others.
 
 use std::mem;
 
@@ -41,6 +43,7 @@ use crate::{
 };
 
 impl WritePath<'_> {
+    /// Builds the stored row, and hands the result to `Append`.
     #[inline]
     pub(super) fn assemble(
         &mut self,
@@ -106,8 +109,8 @@ impl Assembly<'_> {
         self.put(new)
     }
 
-    /// Tells a rollout which revision has served the row, so that it can compare the candidate with the
-    /// stable one.
+    /// Tells a rollout, which tries a candidate revision of a binding beside the stable one, which of the two
+    /// has served the row, so that it can compare them.
     fn report_served(&self, served_by: Option<ServedBy>, record: &Record, effects: &mut Vec<Effect>) {
         if let Some(by) = served_by
             && let Some(assignment) = &self.write.assignment
@@ -232,8 +235,9 @@ impl Assembly<'_> {
             return None;
         }
 
-        // A source's update is stored even if it changes nothing. Its new version tells the retry of an older
-        // dead letter of that source that a later record has confirmed the labels (rule 100).
+        // A source's update is stored even if it changes nothing. If an older record that the source had
+        // given up (a dead letter) is retried, the row's new version shows that a later record has confirmed
+        // the labels (rule 100).
         if op.policy.is_batched && matches!(op.request.op, Op::Patch(_)) {
             return None;
         }

@@ -3,9 +3,10 @@
 //! Computed columns are expressions over the row's other columns, including its features and its context, so
 //! they come after those.
 //!
-//! During a rollout, a binding has a *candidate* revision beside the *stable* one. As a *canary*, the
-//! candidate serves a share of the entities. A write is scored and decided wholly by one of the two (protocol
-//! rule 80), and from here on `write.map` is the view of the map that has that revision.
+//! A *binding* ties a model to a map. During a rollout, it has a *candidate* revision beside the *stable*
+//! one. As a *canary*, the candidate serves a share of the entities. A write is scored and decided wholly by
+//! one of the two (protocol rule 80), and from here on `write.map` is the compiled map that has that
+//! revision.
 
 use super::{
     Next, Stage, WritePath,
@@ -31,13 +32,13 @@ impl WritePath<'_> {
             write.value = value.into();
         }
 
-        // No revision serves a stored event a second time.
+        // A write over a stored event keeps that event's scores, so no revision has to be chosen.
         if op.meets_stored_event(&write) {
             return Next::Go(Stage::Score(write));
         }
 
-        // A row that keeps a refusal by the stable revision is exempt from the canary. The candidate's view
-        // would take the refusal for an outdated one, and drop it.
+        // A row that the stable revision's model has refused, and that keeps this refusal, is exempt from the
+        // canary. Under the candidate, the refusal would look outdated, and be dropped.
         let mut canary = map.canary_for(key, &write.value, self.log.env.me);
         if canary.is_some() && map.has_stable_refusal(op.kept_scores(&write).lineage(write.old.as_ref())) {
             canary = None;

@@ -48,7 +48,7 @@ impl WritePath<'_> {
     ) -> Next {
         let now_us = self.log.env.now.mono_us;
         if let Some(enricher) = &write.map.enricher {
-            // A cut-over may have retired a lookup, which nobody answers any more.
+            // A new catalog version may have retired a lookup, which nobody answers any more.
             reads.open.retain(|open| enricher.section(open.section).is_some());
             let needed_bytes = reads.needed_bytes();
 
@@ -66,9 +66,9 @@ impl WritePath<'_> {
                 return Next::Wait { stage: Stage::Context(write, reads), until_us: Some(wake_us) };
             }
 
-            // A write that has waited for memory in vain is refused, so that its client can retry. But an
-            // admitted event is never refused (rule 29), nor is a source's record that later ones of its
-            // batch may have overtaken: those miss the lookup.
+            // A write that has waited for memory in vain is refused, so that its client can retry. Two kinds
+            // of writes miss the lookup instead: an admitted event, which later events may have counted (rule
+            // 29), and a source's record, which later ones of its batch may have overtaken.
             if needed_bytes > 0 && write.event.is_none() && !op.policy.is_batched {
                 return Next::Go(Stage::refusal(no_memory(needed_bytes)));
             }
@@ -85,8 +85,8 @@ impl WritePath<'_> {
             }
         }
 
-        // The write sends no more reads, so later rows of its batch must not wait for the ranks that it has
-        // left.
+        // Rows of one batch that read the same window state do so in the order of their *ranks*. This write
+        // sends no more reads, so later rows must not wait for the ranks that it has left.
         skip_ranks(&mut op.request.ranks, |_| false, self.log.env, effects);
         write.is_unordered = reads.is_unordered;
 
@@ -244,9 +244,9 @@ fn take_values(
             is_complete = is_copied && (section.counts_rows() || enricher.status(values).is_none());
         }
 
-        // A feature is missing while its window reaches back to rows that had expired before its backfill.
-        // The entity's partition may not know that yet, but this write's view, which has found the feature
-        // ready, does.
+        // A feature that was added later is missing while its window reaches back to rows that had expired
+        // before it was backfilled. The entity's partition may not know that yet. The catalog version of this
+        // write does, because it has found the feature ready.
         if section.has_horizons() {
             // Making columns null cannot fail, because the row only gets shorter.
             let incomplete = section.incomplete_columns(reads.at);

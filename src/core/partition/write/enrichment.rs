@@ -36,8 +36,9 @@ use crate::{
     store::Record,
 };
 
-/// The reply to a row of history waits at least this many microseconds for its delivery, which slows a load
-/// down to the pace of its targets.
+/// The reply to a row of history (old data that is loaded) waits for the delivery of its events. It may wait
+/// for this many microseconds, or for the map's deadline if that is longer, which slows a load down to the
+/// pace of its targets.
 const HISTORY_WAIT_US: u64 = 1_000_000;
 
 /// Prepares the writes of one map.
@@ -53,8 +54,8 @@ impl<'a, 'b> Enrichment<'a, 'b> {
         Some(Enrichment { log, view, enricher: view.enricher.as_ref()? })
     }
 
-    /// Settles the labels of a write, gives it its events for other entities, and returns its context reads.
-    /// The partition does not change yet.
+    /// Dates and merges the labels of a write, gives it its events for other entities, and returns its
+    /// context reads. The partition does not change yet.
     ///
     /// `refresh` says which derived columns a write over a stored row computes again. It is `None` for a new
     /// row.

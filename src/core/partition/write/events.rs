@@ -63,6 +63,7 @@ impl<'a, 'b> Events<'a, 'b> {
         effects: &mut Vec<Effect>,
     ) -> Result<()> {
         if self.view.counts_events() {
+            // The row's time is still the one that it stated, so `is_replaced` is false.
             return self.admit(op, write, false, effects);
         }
 
@@ -191,7 +192,8 @@ impl<'a, 'b> Events<'a, 'b> {
 
         // Nothing can refuse the write any more, so later events may count it.
         if op.policy.stores {
-            // History is expected to lie far behind the live events, and does not make outliers of them.
+            // Loaded history is expected to lie far behind the live events. So it is no evidence that their
+            // times are wrongly far ahead.
             let overtakes_outliers = !op.policy.defers_context && window_state.overtakes_outliers(time.0);
             let change = WindowChange::Event(event.clone());
             self.log.head.entities.admit(map, Fold { before: record, change, definition, after });

@@ -1,8 +1,9 @@
 //! The expiry of rows, and the *horizons* that it raises (protocol rules 67 and 91).
 //!
-//! A backfill or a rebuild computes window states from the stored rows. If rows have expired, a window that
-//! reaches back to them would silently come out too low. So each partition records a horizon: the latest
-//! event time among its expired rows. A feature whose window reaches back to the horizon is missing instead.
+//! A backfill or a rebuild computes *window states*, the summaries of events from which rolling features are
+//! read, from the stored rows. If rows have expired, a window that reaches back to them would silently come
+//! out too low. So each partition records a horizon: the latest event time among its expired rows. A feature
+//! whose window reaches back to the horizon is missing instead.
 //!
 //! The settings of a map cannot tell this time: rows have their own TTLs, and a label may come just before
 //! its row expires. The horizons are rows of a [hidden table](MapId::delivery_watermarks) of the map, and
@@ -43,8 +44,9 @@ const FIRST_SERIES_ID: u64 = FIRST_ID + MAX_COLUMNS as u64;
 type Seconds = u64;
 
 impl WritePath<'_> {
-    /// Appends the expiry of a row, together with the horizons that it raises. A row of a latest map may be
-    /// flagged as silent instead, and expire later.
+    /// Appends the expiry of a row, together with the horizons that it raises. A row of a latest map, which
+    /// shows an entity's newest event, may instead be flagged as silent (without recent events), and expire
+    /// later.
     pub(crate) fn append_expiry(&mut self, map: MapId, old: Record, effects: &mut Vec<Effect>) {
         if let Some(flagged) = self.log.flag_silent(map, &old) {
             return self.log.append(NewEntry::of(flagged), effects);
@@ -117,7 +119,8 @@ impl WritePath<'_> {
     }
 
     /// Fails if an event that is not too late could still count a row that has expired here. A rebuild would
-    /// lose that row. `id` names the windows: those of the map, or of one of its context sections.
+    /// lose that row. `id` names the windows: those of the map, or of a *section*, its windows over another
+    /// entity.
     pub(crate) fn check_unexpired(&self, view: &MapView, id: MapId) -> Result<()> {
         let behind = || Error::unavailable("this node does not know the map's latest definition yet");
         let definition = self.log.head.definitions.get(&id).ok_or_else(behind)?;

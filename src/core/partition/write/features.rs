@@ -20,10 +20,11 @@ use crate::{
     store::Record,
 };
 
-/// The features of the entity that is the affinity of the request's key, at `requested_time` or else now.
+/// The features of one entity at `requested_time`, or else now. The entity is the affinity of the request's
+/// key, the part that chooses its partition.
 ///
-/// With an `entity` name, they are those of the map's context windows over that entity. Without one, they are
-/// the map's own rolling features.
+/// With an `entity` name, such as `merchant`, they are those of the map's context windows over that entity.
+/// Without one, they are the map's own rolling features.
 pub(super) fn read_features(
     log: &LogWriter<'_>,
     view: &MapView,
@@ -69,8 +70,8 @@ fn read_rolling(
     Ok(Outcome { record: Some(record), ..Outcome::default() })
 }
 
-/// The features of all context sections that have windows over `entity`. Features that await their backfill
-/// are null.
+/// The features of all *sections*, the parts of a map's context, that have windows over `entity`. Features
+/// that await their backfill are null.
 fn read_windows(
     log: &LogWriter<'_>,
     view: &MapView,

@@ -1,4 +1,7 @@
-//! The stage `Lock`: one operation at a time on each key, in order of arrival.
+//! The stage `Lock`, the first of a write: one operation at a time on each key, in order of arrival.
+//!
+//! An operation may be *parked* in a later stage, for example while it waits for its scores. No other write
+//! may change its row meanwhile.
 
 use super::{Next, Stage, WritePath, operation::Operation};
 

@@ -13,8 +13,8 @@
 //! Invariants:
 //! - An operation that waits after `Lock` holds the lock of its key, unless it is a dry run. So no other
 //!   write changes its row meanwhile.
-//! - An *event*, which is a new row of an event map, cannot be refused once `Prepare` has admitted it: later
-//!   events may have counted it already.
+//! - An *event*, which is a new row that rolling features count, cannot be refused once `Prepare` has
+//!   admitted it: later events may have counted it already.
 //!
 //! The numbered rules are those of `docs/internals/protocol.md`.
 
@@ -48,10 +48,12 @@ enum Stage {
     /// **Waits for its context** from other partitions. At the context's deadline, it goes on without the
     /// missed values.
     Context(Box<Write>, Box<Reads>),
-    /// Evaluates computed columns, and assigns the row to the stable revision or to the canary.
+    /// Evaluates computed columns. During the rollout of a model, it also chooses the revision that scores
+    /// the row.
     Compute(Box<Write>),
-    /// **Waits for its scores**, once for each stage of chained models (rule 102). At the binding's deadline,
-    /// it goes on, and `Assemble` either stores the row with a pending score or refuses it.
+    /// **Waits for its scores**, once for each stage of chained models (rule 102). At the deadline of the
+    /// binding, which ties the model to the map, it goes on, and `Assemble` either stores the row with a
+    /// pending score or refuses it.
     Score(Box<Write>),
     /// **Waits for the earlier events of its entity** (rule 30) **and the earlier records of its source**
     /// (rule 71), without a deadline.

@@ -96,7 +96,7 @@ impl Operation {
         displaced
     }
 
-    /// Whether its write may be stored without the score of this binding.
+    /// Whether its write may be stored without the score of this binding, which ties a model to the map.
     ///
     /// An admitted event always may, because nothing refuses it (rule 29). That holds even if the map's
     /// features have been retired since, and the binding now requires its score.
@@ -105,8 +105,8 @@ impl Operation {
         write.event.is_some() || (is_optional && !self.policy.needs_all_scores)
     }
 
-    /// Whether its write goes to a row that an event map has already. The features, scores and decisions of
-    /// such a row stay as they are (rule 28).
+    /// Whether its write goes to an existing row of an *event map*, whose rows the first write fixes. The
+    /// features, scores and decisions of such a row stay as they are (rule 28).
     #[inline]
     pub(super) fn meets_stored_event(&self, write: &Write) -> bool {
         write.old.is_some()
@@ -173,7 +173,7 @@ pub(crate) struct Write {
     pub(super) old: Option<Record>,
     /// The event, if it creates a row in a map with rolling features.
     pub(crate) event: Option<AdmittedEvent>,
-    /// Whether the write's event is older than its entity's newest, but within the lateness.
+    /// Whether the write's event is older than its entity's newest, but not too late to get its features.
     pub(super) is_late: bool,
     /// Whether it creates a row that is too late to get rolling features, or is a dry run of one.
     pub(super) is_too_late: bool,

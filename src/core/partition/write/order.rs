@@ -3,8 +3,9 @@
 //! Writes are scored in parallel, and their scores come in any order. But two kinds of writes must be
 //! appended in the order of their admission:
 //!
-//! - The events of one entity, because each has counted the earlier ones. A failover loses only the end of
-//!   the log, and so no event that a committed one has counted (protocol rule 30).
+//! - The events of one entity, such as the payments of a card, because the rolling features of each have
+//!   counted the earlier ones. A failover loses only the end of the log, and so no event that a committed one
+//!   has counted (protocol rule 30).
 //! - The records of one batch of a source, because each raises the offset up to which all records count as
 //!   applied (rule 71).
 

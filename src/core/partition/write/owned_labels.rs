@@ -44,7 +44,7 @@ impl WritePath<'_> {
         let message =
             format!("the label `{name}` belongs to the source `{}`, and follows its table", label.source);
 
-        // A source would retry a conflict for ever. An invalid record becomes a dead letter.
+        // A source would retry a conflict for ever, but gives an invalid record up as a dead letter.
         let error =
             if op.issuer == Issuer::Client { Error::conflict(message) } else { Error::invalid(message) };
         Err(error.hint(format!(

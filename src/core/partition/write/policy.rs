@@ -39,8 +39,8 @@ pub(super) struct Policy {
     pub(super) is_sampled: bool,
     /// A new row does not read its context now, but gets it later from a replay of the history.
     pub(super) defers_context: bool,
-    /// The rules of the bindings decide the row. Otherwise it keeps its decisions, whatever changes (rule
-    /// 78).
+    /// The rules of the bindings, which tie models to the map, derive new decisions from the row's scores.
+    /// Otherwise the row keeps its decisions, whatever changes (rule 78).
     pub(super) gets_decisions: bool,
     /// Scores of the old row are kept if their inputs are the same (rule 57).
     pub(super) keeps_scores: bool,
@@ -53,7 +53,8 @@ pub(super) struct Policy {
     pub(super) has_score_deadline: bool,
     /// The operation is a source's record, and is appended in the order of its batch (rule 71).
     pub(super) is_batched: bool,
-    /// The way to date a change of a label if the write states no time for it.
+    /// The way to date a change of a label (a column that becomes known later) if the write states no time
+    /// for it.
     pub(super) dating: Dating,
 }
 

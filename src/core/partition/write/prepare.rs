@@ -2,11 +2,13 @@
 //! that it must read from others.
 //!
 //! 1. A write over a stored row is compared with that row, and inherits the values that it must keep.
-//! 2. Its labels are dated, and its context reads and its events for other entities are found (`enrichment`).
-//! 3. A new row gets its rolling features, and is admitted as an event (`events`).
+//! 2. Its labels (columns that become known later, such as `is_fraud`) are dated, and its context reads and
+//!    its events for other entities are found (`enrichment`).
+//! 3. A new row gets its rolling features, and is *admitted* as an event, so that the features of later rows
+//!    count it (`events`).
 //!
-//! The admission comes last, after everything that can refuse the write. Later events count an admitted one,
-//! so it has to be committed (protocol rule 29).
+//! The admission comes last, after everything that can refuse the write, because an event that others may
+//! have counted has to be committed (protocol rule 29).
 
 use embergrid_base::{mutant::Mutant, row::ignored_warning};
 use embergrid_definitions::enrich::Incident;
@@ -41,8 +43,9 @@ impl WritePath<'_> {
             self.table.predecessors.resolved(&mut op.precedence);
         }
 
-        // Later rows of the batch wait for this row's rank at each window state that they share with it. It
-        // gives up those ranks for which it sends no read (rule 93).
+        // Rows of one batch that count for the same entity read its windows in the order of their *ranks*.
+        // This row gives up the ranks for which it sends no read, so that later rows do not wait for them
+        // (rule 93).
         let is_needed = |batch_rank: &_| match &prepared {
             Ok(Some(reads)) => reads.open.iter().any(|read| read.takes(batch_rank)),
             Ok(None) | Err(_) => false,

@@ -46,7 +46,8 @@ impl WritePath<'_> {
         let log = &mut self.log;
         let request = &*op.request;
 
-        // The processor may read the rolling features of the row's entity.
+        // The processor may read the rolling features of the row's entity, so it gets the summary of that
+        // entity's events.
         let mut window_state = None;
         if call.map.rolling.is_some()
             && let Ok(entity) = entity_of(&request.key)

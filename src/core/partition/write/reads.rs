@@ -1,9 +1,10 @@
 //! The context reads of one write: their messages, repeats and deadlines (protocol rules 59, 60, 92, 93 and
 //! 111).
 //!
-//! A write sends one read for each *section* of its context, to the partition that holds the looked-up row or
-//! the other entity's window state. [`Reads`] tracks those that have no answer yet, while the write waits in
-//! the stage `Context`. Messages may be lost, so the reads are repeated until a deadline, after which their
+//! The *context* of a row are the values that it reads from other partitions. A write sends one read for each
+//! *section* of it, to the partition that holds a looked-up row, or the *window state* (the summary of
+//! events) of another entity. [`Reads`] tracks those that have no answer yet, while the write waits in the
+//! stage `Context`. Messages may be lost, so the reads are repeated until a deadline, after which their
 //! sections count as *missed*.
 //!
 //! The read of a new row also *announces* the row's event, so that the target counts it before it is
@@ -137,7 +138,8 @@ pub(super) struct Reads {
     /// The configuration in which the reads began. It is part of their ids, and fences off the answers to an
     /// earlier primary.
     began: (Generation, Epoch),
-    /// The catalog version in which they began. It fences off the answers to an attempt before a cut-over.
+    /// The catalog version in which they began. It fences off the answers to an attempt under an earlier
+    /// version.
     catalog: CatalogVersion,
     /// The event time of the row.
     pub(super) at: Timestamp,

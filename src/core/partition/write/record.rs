@@ -4,8 +4,9 @@
 //! PostgreSQL table. For those, the stage `Resolve` calls [`WritePath::take_record`] instead of evaluating a
 //! client's condition.
 //!
-//! A state map mirrors the upstream table. In an event map, a source only adds events and changes their
-//! labels (values that become known later):
+//! A *state map*, whose rows every write replaces, mirrors the upstream table. In an *event map*, whose rows
+//! the first write fixes, a source only adds events and changes their labels (values that become known
+//! later):
 //!
 //! | record | the map has the row | the map lacks it |
 //! |---|---|---|
@@ -331,8 +332,8 @@ fn merged<'a>(
     Ok(Cow::Owned(editor.finish()?.into()))
 }
 
-/// Whether a column is a label of another type than `bool`. The `bool` ones that a put omits are kept by a
-/// later stage, with their times.
+/// Whether a column is a label without a time, which is one of another type than `bool`. The `bool` ones that
+/// a put omits are kept by a later stage, with their times.
 fn is_undated(view: &MapView, column: usize) -> bool {
     let mut labels = view.enricher.iter().flat_map(|enricher| enricher.labels.iter());
     labels.any(|label| label.column == column && label.dated.is_none())

@@ -8,8 +8,8 @@
 //!
 //! 1. All columns are computed again if the write goes to a state map (whose rows every write replaces), and
 //!    either decides the row again, or changes the inputs of a row that has no decision.
-//! 2. A column is outdated if the write changes the key of its section or, for an `unseen` feature, the value
-//!    that it describes.
+//! 2. A column is outdated if the write changes the key of its section. So is an `unseen` feature, which says
+//!    whether a value is new for its entity, if the write changes that value.
 //!    - In a row of history that awaits its replay, it becomes null, so that the replay fills it.
 //!    - A client, a source or a dry run computes it again.
 //!    - A job, history or a correction reads no context, so the column becomes missing.
@@ -19,8 +19,9 @@
 //!    inputs are unknown.
 //! 5. The rest are kept.
 //!
-//! A stored event keeps all of its columns, so only its dry runs and corrections get here. Computed columns
-//! always follow their inputs, and scores have [their own rules](crate::partition::scores::kept).
+//! A stored event (a row that its first write has fixed) keeps all of its columns, so only its dry runs and
+//! corrections get here. Computed columns always follow their inputs, and scores have
+//! [their own rules](crate::partition::scores::kept).
 
 use embergrid_base::row::{Editor, Kind, RowRef, keep_missing};
 use embergrid_definitions::enrich::Section;
@@ -174,7 +175,7 @@ fn starts_over(op: &Operation, write: &Overwrite<'_>) -> bool {
         return true;
     }
 
-    // Without a model, any change counts. With one, only a change of its inputs does.
+    // If no model is bound to the map, any change counts. Otherwise only a change of a model's inputs does.
     if map.bindings.is_empty() {
         return changes_row;
     }

@@ -72,8 +72,8 @@ impl WritePath<'_> {
         let is_due =
             self.log.state.store.is_overdue(map, &row) && row.expires_before(self.log.partition_time());
 
-        // A lease may lapse and return while a processor runs. Its output then still belongs to the row that
-        // it has read.
+        // A row may become overdue while a processor runs on it, if the primary's lease lapses and returns.
+        // The processor's output belongs to the row that it has read, so that row is not expired here.
         let is_in_use = op.output.is_some();
         if !is_due || is_in_use || !self.view.maps.contains_key(&map) {
             return Some(row);

@@ -160,8 +160,8 @@ fn take_score(op: &Operation, write: &mut Write, ticket: Ticket, result: Result<
             write.scores.refuse(ticket, &error);
         }
         Err(mut error) => {
-            // A source retries internal errors, and would send a record on which the model fails for ever. An
-            // invalid record becomes a dead letter instead.
+            // A source retries internal errors, so it would resend a record for ever if the model fails on
+            // it. It gives an invalid record up as a dead letter instead.
             if op.policy.is_batched && error.class == Class::Internal {
                 error.class = Class::Invalid;
             }

@@ -5,11 +5,12 @@
 //! that become known afterwards), or audited *corrections*. The stage `Prepare` compares such a write with
 //! the stored row, column by column. A value that differs is treated like this:
 //!
-//! - A label is taken. The exception is a label such as `loss`, once a window with `on` has aggregated it:
-//!   that is treated like a fixed column.
+//! - A label is taken. The exception is a label whose value a window has aggregated, such as a `loss` that
+//!   was summed when the window's `on` label, say `is_fraud`, turned true. That is treated like a fixed
+//!   column.
 //! - A column that was added to the map after the row was stored is taken, once.
 //! - The event time in a client's put is ignored, because a retry may read its clock again. Without
-//!   `[rolling]`, this holds only if no decision reads it.
+//!   `[rolling]` in the map's definition, this holds only if no decision reads it.
 //! - A null in a row of history is ignored, because an older file may lack the column.
 //! - Any other column is *fixed*. A correction may change it. A source's value is ignored, and counted in the
 //!   status of the source. Any other write is a `conflict`.
@@ -168,8 +169,8 @@ pub(super) fn keep_fixed_columns(
         }
 
         for (column, on) in counted_labels {
-            // A put is not refused for such a label. It needs no grant `read`, and an error would tell its
-            // writer that the label `on` is true.
+            // A put is not refused for such a label. Its writer needs no permission to read, and an error
+            // would reveal that the label `on` is true.
             if !matches!(op.request.op, Op::Put { .. }) {
                 return Err(counted_label_error(name(column), name(on)));
             }

@@ -43,7 +43,8 @@ pub(crate) enum Wake {
     Predecessor,
     /// The stage's timer has expired.
     Deadline,
-    /// The map, a binding or a model has changed (rule 9).
+    /// The partition has switched to a catalog version in which the map, its scoring or a model has changed
+    /// (rule 9).
     Cutover,
     /// The entry processor, a model or an earlier record of the batch has failed.
     Failed(Box<Error>),

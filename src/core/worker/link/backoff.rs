@@ -4,7 +4,7 @@
 //! the link's connection hangs or crawls, and every attempt to attach them to the link again would stall
 //! their writes. So the link pauses first.
 
-/// The longest pause, in failure timeouts.
+/// The longest pause, in failure timeouts. That is the time after which a silent replica counts as failed.
 const MAX_PAUSE: u64 = 64;
 /// If a stream stalls within this many failure timeouts after a pause, the next pause is longer.
 const PROBATION: u64 = 4;

@@ -14,7 +14,8 @@ use crate::{
 };
 
 impl Worker {
-    /// Handles a batch: first its records, then its commit mark, then its request for leases.
+    /// Handles a batch: first its records, then its commit mark, then its request for leases. Here and below,
+    /// `link` is an index into the worker's links.
     pub(super) fn take_batch(&mut self, now: Now, link: usize, mut batch: Batch, effects: &mut Vec<Effect>) {
         if !self.links.all[link].receiver.take(&batch) {
             return;
@@ -33,8 +34,8 @@ impl Worker {
         // that this batch detaches, so the records had to come first.
         self.commit_each(link, effects, |link| link.receiver.next_committed(batch.mark), Core::apply_upto);
 
-        // A stamp asks all attached partitions for a lease. Each backup records its grant before the answer
-        // leaves.
+        // A batch with a *stamp* is a heartbeat, and asks the backups of all attached partitions for a lease.
+        // Each records its grant before the answer leaves.
         if batch.stamp_us.is_some() {
             for partition in self.links.all[link].receiver.attached() {
                 let is_granted = self.with_core(partition, effects, |core, _| core.grant_lease(now));

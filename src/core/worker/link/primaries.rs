@@ -15,8 +15,8 @@ use super::{Link, message::Acknowledgement};
 use crate::worker::{Effect, Worker, unit::core_in};
 
 impl Worker {
-    /// Attaches a partition to the links that can take it. Call it before the core is flushed, so that the
-    /// partition's earlier frames have left.
+    /// Attaches a partition, given by its index `unit` in this worker, to the links that can take it. Call it
+    /// before the replica's core is flushed, so that the partition's earlier frames have left.
     pub(in crate::worker) fn attach(&mut self, now: Now, unit: usize) {
         let links = &mut self.links;
         let unit = &mut self.units[unit];
@@ -129,7 +129,8 @@ impl Worker {
             return;
         }
 
-        // One stamp is the heartbeat of every attached partition.
+        // A stamp is the time of sending, which one batch carries as the heartbeat of every attached
+        // partition.
         if sender.stamp(now.mono_us) {
             for partition in sender.attached() {
                 self.with_core(partition, effects, |core, effects| core.note_stamp(now, node, effects));

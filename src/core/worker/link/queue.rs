@@ -1,4 +1,5 @@
-//! The queue in which each end of a link remembers the entries in flight.
+//! The queue in which each end of a *link*, the replication stream between two workers, remembers the log
+//! entries in flight.
 //!
 //! An entry is pushed when it is sent or received, acknowledged when its backup has logged it, and popped
 //! when it is committed. All three happen in the order of the stream.

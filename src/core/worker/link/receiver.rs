@@ -28,8 +28,8 @@ pub(super) struct Receiver {
     is_broken: bool,
     /// The partitions that replicate over this stream.
     attached: BTreeSet<PartitionId>,
-    /// The partitions that only the sender takes to be attached. Every acknowledgement lists them, because
-    /// any one may be lost.
+    /// The partitions whose backups cannot follow, but that the sender still counts as attached. Every
+    /// acknowledgement lists them, because any one may be lost.
     refused: BTreeSet<PartitionId>,
     /// The entries that are not applied yet. Those that are logged count as acknowledged.
     received: AckQueue<Received>,
@@ -60,7 +60,8 @@ impl Receiver {
     }
 
     /// Takes a batch if it is new and leaves no gap, and returns whether it did. The caller then has to
-    /// handle its records, and to grant the leases that its stamp asks for.
+    /// handle its records. If the batch has a *stamp*, which makes it a heartbeat, the caller also has to
+    /// grant the leases.
     pub(super) fn take(&mut self, batch: &Batch) -> bool {
         if batch.stream > self.stream {
             *self = Receiver { stream: batch.stream, ..Receiver::default() };
@@ -111,7 +112,8 @@ impl Receiver {
         self.received.push(Received { batch: self.number, partition, seq });
     }
 
-    /// Detaches a partition and forgets its entries. Returns whether the sender has taken it to be attached.
+    /// Detaches a partition and forgets its entries. Returns whether the sender has counted it as attached
+    /// until now.
     pub(super) fn detach(&mut self, partition: PartitionId) -> bool {
         if !self.attached.remove(&partition) {
             return self.refused.remove(&partition);

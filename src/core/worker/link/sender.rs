@@ -58,7 +58,7 @@ pub(super) struct Sender {
     next_stamp_us: u64,
     /// The last time at which an entry was acknowledged.
     progress_us: u64,
-    /// The first stamp since the last echo.
+    /// The oldest stamp that no echo has answered yet.
     unechoed_us: Option<u64>,
     /// The failure timeout, adapted to the round trips of recent stamps.
     timeout: AdaptiveTimeout,
@@ -216,6 +216,7 @@ impl Sender {
         // An entry that is acknowledged here and still uncommitted waits for another replica. Meanwhile the
         // backups of all other partitions cannot apply their later entries.
         let oldest = self.sent.oldest_acknowledged()?;
+        // The limit is the interval of heartbeats.
         let is_late = oldest.since_us.saturating_add(self.timing.beacon_us) <= now_us;
         (is_late && !Mutant::HoldsMarkForEver.is_on()).then_some(oldest.partition)
     }

@@ -33,8 +33,9 @@ use crate::expr::{
 pub(super) struct Aggregates {
     /// The number of group keys, whose slots come first.
     pub(super) first_slot: usize,
-    /// The text of the expression that is being compiled.
+    /// The text of the expression that is being compiled. Error messages of its aggregates quote it.
     pub(super) text: RefCell<Arc<str>>,
+    /// The aggregates found so far, in the order of their slots.
     pub(super) found: RefCell<Vec<Aggregate>>,
 }
 
@@ -109,6 +110,7 @@ impl Compiler<'_> {
         Ok(result_of(entry.form, slot, result))
     }
 
+    /// Compiles the arguments of a call. `form` says which arguments and clauses its function takes.
     fn aggregate_arguments(
         &self,
         form: Form,

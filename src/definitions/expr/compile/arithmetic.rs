@@ -19,12 +19,13 @@ use crate::expr::{
 
 impl Compiler<'_> {
     pub(super) fn arithmetic(&self, op: Operator, left: &Expr, right: &Expr, depth: usize) -> Result<Typed> {
-        // An interval with months has no value of its own, so it is recognised before the operands are
-        // compiled.
+        // An interval with months has no fixed length in milliseconds, and cannot be compiled on its own. So
+        // `time + INTERVAL '1 month'` is recognised before the operands are compiled.
         if let Some(shifted) = self.shifted(op, left, right, depth)? {
             return Ok(shifted);
         }
 
+        // The fields of a connector's record have no declared types, and take theirs from the other operand.
         let operands = fields::for_arithmetic(op, [self.expr(left, depth)?, self.expr(right, depth)?]);
         let a = operands[0].1;
         let b = operands[1].1;
@@ -113,6 +114,8 @@ fn number_type(a: Type, op: Operator, b: Type) -> Option<Type> {
         return None;
     }
     Some(match common {
+        // `Whole` is an integer whose quotients keep their fraction, and `Number` may be an integer or a
+        // float.
         Type::Whole | Type::Decimal(_) | Type::Number if op == Divide => Type::Float,
         Type::Single if a != b => Type::Float,
         _ => common,

@@ -1,5 +1,5 @@
-//! Compiles the names that only a `SELECT` can use: `map.column`, `__model.BINDING` (the model version behind
-//! a row's score) and `predict(..)`.
+//! Compiles the names that only a `SELECT` can use: `map.column`, `predict(..)` and `__model.BINDING`. The
+//! last is the model version behind a row's score; a *binding* ties a model to a map, and scores its rows.
 //!
 //! Model versions and predictions are not columns, and an expression cannot compute them. They become
 //! *attachments*: values that the query supplies beside each row, and that the expression reads by index.
@@ -30,6 +30,7 @@ pub(super) struct StatementState<'a> {
     pub(super) context: &'a SelectContext<'a>,
     /// The map's alias, or else its name; none without `FROM`.
     pub(super) qualifier: Option<&'a str>,
+    /// The attachments found so far. [`Node::Attached`] holds an index into them.
     pub(super) attachments: RefCell<Vec<Attachment>>,
     /// The first call of `predict` that reads no column and has no value yet. Compilation stops at that call.
     pub(super) unattached: RefCell<Option<(CallSite, Prediction)>>,
@@ -112,6 +113,7 @@ impl Compiler<'_> {
         Some(self.model_version(statement, binding))
     }
 
+    /// Compiles `__model.BINDING` to an attachment.
     fn model_version(&self, statement: &StatementState<'_>, binding: &str) -> Result<Typed> {
         statement.context.models.require_binding(binding)?;
         Ok((statement.attach(Attachment::ModelVersion(binding.to_owned())), Type::Str))

@@ -82,6 +82,8 @@ impl Compiler<'_> {
         right: &Expr,
         depth: usize,
     ) -> Result<Typed> {
+        // `x = NULL` is almost always a mistake. A `SELECT` accepts it, as SQL does; other expressions refuse
+        // it.
         let is_null = |tree: &Expr| matches!(tree, Expr::Value(ValueWithSpan { value: Literal::Null, .. }));
         if self.statement.is_none() && (is_null(left) || is_null(right)) {
             return Err(Error::invalid(format!("a comparison with NULL is never true{}", at(left)))
@@ -204,7 +206,7 @@ fn typed_comparands(operand: (Typed, &Expr), list: Vec<(Typed, &Expr)>) -> Resul
     Ok((node, comparands))
 }
 
-/// Gives the fields among compared values the type of the others.
+/// Gives the untyped fields of a record among compared values the type of the other values.
 pub(super) fn with_typed_fields<const N: usize>(values: [(Typed, &Expr); N]) -> Result<[(Typed, &Expr); N]> {
     let demand = among_compared(values.iter())?;
     Ok(values.map(|(value, tree)| (demanded(value, demand), tree)))

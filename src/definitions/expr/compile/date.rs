@@ -1,6 +1,7 @@
 //! Type-checks the calls of calendar functions, such as `DATE_TRUNC`, `DATE_PART` and `STRFTIME`.
 //!
-//! Units, parts and formats must be constant texts, and are parsed here, once.
+//! Units, parts and formats must be constant texts, and are parsed here, once. Each argument comes compiled,
+//! and with its syntax tree, which gives error messages their position.
 
 use embergrid_types::{Error, Result};
 use sqlparser::ast::Expr;

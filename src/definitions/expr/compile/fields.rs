@@ -1,4 +1,5 @@
-//! Type inference for the fields of a connector's [record](crate::expr::record).
+//! Type inference for the fields of a [record](crate::expr::record) that a connector reads from an external
+//! system, such as a JSON message from Kafka.
 //!
 //! A field has no declared type, and compiles to [`Type::Unknown`]. Its context then makes a [`Demand`]: in
 //! `amount > 100` the field must be a number. The functions here work out the demand of each kind of context,

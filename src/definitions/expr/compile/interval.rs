@@ -75,6 +75,7 @@ impl Compiler<'_> {
         }))
     }
 
+    /// Compiles the `n` of `n * INTERVAL '1 month'`, which must be an integer.
     fn months_factor(&self, tree: &Expr, depth: usize) -> Result<Node> {
         match self.operand(tree, Demand::Integer, depth)? {
             (node, Type::Int | Type::Whole | Type::Null) => Ok(node),
@@ -146,6 +147,7 @@ impl Compiler<'_> {
 
 /// The text of an interval for [`parse`]: the constant, followed by its unit if that stands outside of the
 /// quotes, as in `INTERVAL '30' DAY`. `None` if the value is not a constant, or jiff would misread it.
+/// `keeps_fraction` says whether SQL keeps a fraction of this unit, as it does for seconds.
 fn text((value, _): Typed, unit: Option<&DateTimeField>, keeps_fraction: bool) -> Option<String> {
     let text = match value {
         Node::Constant(Value::Str(text)) => text.into_owned(),

@@ -13,7 +13,8 @@ use crate::expr::{
     value::{Type, Value},
 };
 
-/// Compiles the extraction of `output` at a path in a document. Without a path it reads the whole document.
+/// Compiles the extraction of the value at a path in a document. Without a path it reads the whole document.
+/// `output` says whether the result is that value as JSON, as a text, or its length.
 pub(super) fn extraction(
     output: Output,
     ((document, from), tree): (Typed, &Expr),

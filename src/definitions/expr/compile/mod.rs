@@ -70,8 +70,8 @@ pub(super) fn compile(tree: &Expr, scope: &Scope<'_>) -> Result<Typed> {
     Compiler::new(scope, MAX_OPERATIONS).expr(tree, 0)
 }
 
-/// Type-checks a tree whose names are the fields of a connector's record. Fields have no declared types, so
-/// `demand` says which type the result takes if it is a bare field.
+/// Type-checks a tree whose names are the fields of a record that a connector reads from an external system.
+/// Fields have no declared types, so `demand` says which type the result takes if it is a bare field.
 pub(super) fn over_record(tree: &Expr, paths: &Paths, demand: Option<Demand>) -> Result<Typed> {
     let scope = Scope::plain(None);
     let compiler = Compiler { paths: Some(paths), ..Compiler::new(&scope, MAX_OPERATIONS) };
@@ -94,6 +94,7 @@ struct Compiler<'a> {
     statement: Option<&'a StatementState<'a>>,
     /// The fields of a record, which take the place of the scope's names.
     paths: Option<&'a Paths>,
+    /// The number of operations that may still be compiled.
     operations_left: Cell<usize>,
     /// The bytes that the regular expressions compiled so far take.
     regex_bytes: Cell<usize>,
@@ -163,6 +164,8 @@ impl<'a> Compiler<'a> {
                 BinaryOperator::And | BinaryOperator::Or => self.junction(tree, op, depth),
                 _ => self.binary(left, op, right, depth),
             },
+            // The last flag of these calls is `negated`. The first flag of `is` is the value that it tests
+            // for.
             Expr::IsNull(operand) => self.is_null(operand, false, depth),
             Expr::IsNotNull(operand) => self.is_null(operand, true, depth),
             Expr::IsDistinctFrom(left, right) => self.is_distinct(left, right, false, depth),
@@ -218,8 +221,8 @@ impl<'a> Compiler<'a> {
         }
     }
 
-    /// Resolves an unqualified name: a field of a record, the key, `this` (the value of a plain map), or a
-    /// column.
+    /// Resolves an unqualified name: a field of a record, the key, `this` (the value of a plain map, which
+    /// holds bytes instead of columns), or a column.
     fn name(&self, name: &Ident) -> Result<Typed> {
         if let Some(paths) = self.paths {
             return Ok(paths.resolve(name));
@@ -355,6 +358,7 @@ fn folded(node: Node) -> Node {
         return node;
     }
 
+    // The operands are constants, so the row and its key are dummies that are never read.
     let steps = StepBudget::new((FOLD_STEPS + FOLD_BYTE_STEPS * bytes) as u64);
     let empty_row = RowInput::plain(&[], KeyRef::I64(0), &steps).strict();
     let value = match eval(&node, &empty_row) {

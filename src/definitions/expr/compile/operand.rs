@@ -39,6 +39,7 @@ const LEFT_TO_DUCKDB: [&str; 9] =
     ["array_agg", "corr", "covar_pop", "covar_samp", "cube", "histogram", "list", "mode", "rollup"];
 
 impl Compiler<'_> {
+    /// Compiles a binary operator other than `AND` and `OR`.
     pub(super) fn binary(
         &self,
         left: &Expr,
@@ -214,13 +215,15 @@ impl Compiler<'_> {
         }
         let entry = Entry::named(name).ok_or_else(|| unknown(name, position, self.statement.is_some()))?;
 
-        // The fields of a record have no types of their own, and take those that the function demands.
+        // The fields of a connector's record have no declared types, and take those that the function
+        // demands.
         let mut typed: Vec<_> = typed
             .into_iter()
             .enumerate()
             .map(|(index, (value, tree))| (demanded(value, entry.callee.demand(index)), tree))
             .collect();
 
+        // The error for unsuitable arguments, given a description of the expected ones.
         let wrong = |expected: &str| {
             Error::invalid(format!("{name} takes {expected}{position}"))
                 .hint(format!("{} gives {}", entry.usage, entry.gives))

@@ -50,6 +50,7 @@ pub(in crate::expr) fn select(
 /// Compiles all clauses. Between them, it switches on and off the compiler's access to aggregates and
 /// aliases.
 fn clauses(parsed: &ParsedSelect, scope: &Scope<'_>, state: &StatementState<'_>) -> Result<Select> {
+    // Only a statement with `FROM` has a qualifier, and names that `*` can stand for.
     let names =
         if state.qualifier.is_some() { map_names(scope, state.context.began_under) } else { Vec::new() };
     let list = select_list(&parsed.items, &names, state.qualifier)?;

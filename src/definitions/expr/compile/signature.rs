@@ -69,6 +69,8 @@ impl Call {
         let is_extreme =
             matches!(function, AggregateFunction::Min | AggregateFunction::Max | AggregateFunction::First);
         let is_distinct = is_distinct && !is_extreme;
+        // Only `string_agg` can have an order here. Once repeats are removed, a text has no single value of
+        // another sort key.
         if is_distinct && order.iter().any(|((term, _), _)| *term != argument.0) {
             return Err("with DISTINCT no other order than that of its text");
         }
@@ -109,6 +111,7 @@ fn function_of(
     schema: Option<&Schema>,
 ) -> Checked<(AggregateFunction, Type)> {
     use AggregateFunction::{ApproxQuantile, Avg, Count, First, Join, Max, Min, Sum, Variance};
+    // The error of each arm completes the message "the function takes ..".
     let is_number = |input: Type| input.is_numeric() || input == Type::Null;
     let is_text = |input: Type| input != Type::Bytes && Target::Str.takes(input);
     let extreme = |is_max: bool| if is_max { Max } else { Min };

@@ -115,8 +115,9 @@ impl Compiler<'_> {
         Ok(Function::RegexExtract(regex.into()).of([text], Type::Str))
     }
 
-    /// Compiles a constant regular expression, which is to match values of the type `of_type`. All regular
-    /// expressions of a compilation share one memory limit.
+    /// Compiles a constant regular expression, which is to match values of the type `of_type`. `group` is the
+    /// capture group to extract, or 0 for the whole match. All regular expressions of a compilation share one
+    /// memory limit.
     fn pattern(
         &self,
         of_type: Type,

@@ -55,6 +55,7 @@ impl Compiler<'_> {
     /// Compiles the present instant to a constant. It is refused where an expression must always give the
     /// same result for the same input. `call` is the function as it was written, for error messages.
     pub(super) fn now(&self, call: &str, position: &str) -> Result<Typed> {
+        // The expression reads a connector's record, which must give the same row when it is read again.
         if self.paths.is_some() {
             return Err(Error::invalid(format!(
                 "{call}{position} would change the row when its record is read again"
@@ -109,7 +110,8 @@ pub(super) fn epoch(unit: TimeUnit, arguments: Vec<(Typed, &Expr)>) -> Option<Ty
     Some(Function::Epoch(unit).of([operand], result))
 }
 
-/// `STRPTIME(text, format)`. `wrong` makes the error for unsuitable arguments.
+/// `STRPTIME(text, format)`. With `or_null`, a text that does not parse gives null. `wrong` makes the error
+/// for unsuitable arguments.
 pub(super) fn strptime(
     arguments: Vec<(Typed, &Expr)>,
     or_null: bool,

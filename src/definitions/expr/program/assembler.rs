@@ -1,5 +1,6 @@
-//! The assembler, which builds a register [`Program`]: it allocates the registers, labels and fault handlers,
-//! and emits the instructions.
+//! The assembler, which builds a [`Program`]: SQL expressions as register code that runs over a batch of
+//! rows. It allocates the registers, the labels and the handlers of *faults* (evaluation errors), and emits
+//! the instructions.
 //!
 //! The modules `values` and `conditions` extend it with the translation of expression trees. Nested
 //! constructs take their body as a closure, whose first argument (by convention `code`) is the assembler
@@ -37,8 +38,8 @@ pub(super) struct Assembler {
 }
 
 impl Assembler {
-    /// Begins a program for these expressions. Each primitive column that they read gets a register of its
-    /// own.
+    /// Begins a program for these expressions. Each primitive (fixed-width) column that they read gets a
+    /// register of its own.
     pub(super) fn new<'e>(
         schema: &Schema,
         expressions: impl Iterator<Item = &'e Expr>,

@@ -1,12 +1,12 @@
-//! The fast path of a single row through compiled rules.
+//! The fast path of a single row through compiled *rules*, the conditions that decide a row's outcome.
 //!
 //! The usual term of a rule compares a column with a constant, such as `score > 0.9`, and is compiled to an
 //! [`Instruction::RequireAndJumpIf`]. Most of the time for such rules would go into decoding these
 //! instructions and the jumps between them. So each also becomes a [`Branch`]: one range check, the same for
 //! every operator and type, whose two edges lead straight to the next branch (jump threading).
 //!
-//! The machine calls [`Branches::follow`] when it reaches such an instruction, and takes over again at
-//! anything unusual.
+//! The machine that runs the register code calls [`Branches::follow`] when it reaches such an instruction,
+//! and takes over again at anything unusual.
 
 use std::cell::Cell;
 
@@ -71,7 +71,8 @@ impl Branches {
         Branches(branches.into())
     }
 
-    /// Follows branches from the one with the index `first`, for a single row that has no deferred faults.
+    /// Follows branches from the one with the index `first`, for a single row. The row must have no deferred
+    /// faults: errors of earlier operands of `AND` or `OR` that may still have to be raised.
     ///
     /// Returns the address at which the machine takes over. This is that of the first instruction that is not
     /// a branch, or else that of a branch whose column is null or missing, or whose edge needs more steps
@@ -150,6 +151,7 @@ impl KeyRange {
         // Extend the range to each side on which the test has the same result. Against NaN, it has the same
         // result for all values.
         let passes_at_limit = test.passes(test.limit);
+        // 0 and 1 stand for any two values in this order, the second being the constant.
         let passes_below = test.orders.has(0, 1);
         let passes_above = test.orders.has(1, 0);
         let is_nan = is_float && f64::from_bits(test.limit).is_nan();

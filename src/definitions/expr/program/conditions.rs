@@ -1,13 +1,13 @@
-//! Compiles conditions to register code: either to jumps, where only the flow of control depends on them, as
-//! in a rule or after `WHEN`, or to values of three-valued logic.
+//! Compiles SQL conditions to register code. They become jumps where only the flow of control depends on
+//! them, as in a rule or after `WHEN`, and otherwise values of three-valued logic.
 //!
 //! The code runs for a batch of rows, which are called lanes, and must give each the same result as the
 //! interpreter. That includes *strict* code, in which a missing value, such as a late score, is a fault and
 //! not a null. There, `AND` and `OR` defer the fault of an operand, because a later operand may still decide
 //! the result. [`missing`](crate::expr::missing) has these rules.
 //!
-//! A method that computes a value writes it to the register `to`, and returns that register with the class of
-//! the value.
+//! A method that computes a value writes it to the register `to`, and returns that register with the *class*
+//! of the value, which is its representation.
 
 use super::{
     assembler::Assembler,

@@ -1,5 +1,5 @@
-//! The register file of a running program. Each register has a value for each *lane*, which is a row of the
-//! batch.
+//! The register file of a running program, which is the compiled form of SQL expressions. Each register has a
+//! value for each *lane*, which is a row of the batch.
 //!
 //! A register is a run of 64-bit words: two masks with a bit for each lane, and then the bits of the value in
 //! each lane. This covers the *primitive* values: bools, integers, timestamps and floats. Texts, bytes and
@@ -40,7 +40,8 @@ pub(super) struct RegisterRef<'r> {
     /// The lanes that are not null.
     pub(super) present: &'r Cell<u64>,
     /// The lanes in which a column is missing: it should have a value that could not be had, or it is NaN. It
-    /// is set only for columns, and only if the program has strict code.
+    /// is set only for columns, and only if the program has strict code, which tells missing values from
+    /// nulls.
     pub(super) missing: &'r Cell<u64>,
     /// The bits of primitive values. Those of a null are arbitrary.
     pub(super) bits: &'r [Cell<u64>],
@@ -103,7 +104,8 @@ impl<'a, const LANES: usize> Registers<'a, LANES> {
         // With one lane, this tells the compiler that there is exactly one row.
         let rows = &rows[..registers.rows()];
 
-        // A missing value is usually null. It can be something else only in a row that has missing flags.
+        // A missing value is usually null. It can be something else only in a row that has missing flags, so
+        // `marked` collects the lanes of those rows.
         let mut marked = 0;
         if program.is_strict {
             for (lane, row) in rows.iter().enumerate() {

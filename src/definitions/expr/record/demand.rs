@@ -1,4 +1,5 @@
-//! Implicit conversions of the fields of a connector's record.
+//! Implicit conversions of the fields of a source connector's record, such as a JSON message, when an SQL
+//! expression reads them.
 //!
 //! A field has no declared type, and the same datum may arrive as `100`, `100.0` or `"100"`. The compiler
 //! derives a [`Demand`] from the context of each field, and [`Demand::convert`] brings the value to that type
@@ -64,6 +65,7 @@ impl Demand {
 
             (Demand::Text, value @ Value::Str(_)) => Ok(value),
             (Demand::Text, Value::Timestamp(time)) => Ok(Value::Str(time.to_string().into())),
+            // The type argument only chooses how a float is printed: as an `f64`.
             (Demand::Text, value) => Target::Str.cast(value, Type::Float, row_input),
 
             (Demand::Bytes, value @ Value::Bytes(_)) => Ok(value),

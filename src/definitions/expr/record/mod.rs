@@ -87,7 +87,7 @@ impl RecordExpr {
         Ok(RecordExpr { expr: Predicate::new(expr)?.0, fields })
     }
 
-    /// `demand` is the type of the result if the whole expression is a field.
+    /// Parses and type-checks `text`. `demand` is the type of the result if the whole expression is a field.
     fn compile(text: &str, demand: Option<Demand>) -> Result<Self> {
         let mut tokens = parse::tokens(text)?;
         let paths = Paths::extract(&mut tokens)?;

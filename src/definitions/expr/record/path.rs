@@ -16,7 +16,7 @@ use sqlparser::{
 
 use crate::expr::{node::Node, parse::position, value::Type};
 
-/// The most steps of a path. It bounds the recursion of readers.
+/// The most steps of a path. It bounds the recursion of the decoders that follow it.
 const MAX_STEPS: usize = 32;
 
 /// The place of a value in a record.
@@ -33,15 +33,15 @@ pub struct FieldPath {
 pub enum Part {
     /// The record's own fields.
     Value,
-    /// `@key`
+    /// `@key`: the key of a Kafka record.
     Key,
-    /// `@headers`
+    /// `@headers`: its headers, or the user properties of an MQTT message.
     Headers,
-    /// `@time`
+    /// `@time`: the time of the record, of its commit, or of its arrival.
     Time,
-    /// `@topic`
+    /// `@topic`: the topic, the table, or the path of the file.
     Topic,
-    /// `@id`
+    /// `@id`: a unique name for the record, made of its position.
     Id,
 }
 

@@ -1,4 +1,5 @@
-//! The labels that a ledger keeps one by one.
+//! The newest labels of a ledger, which it keeps one by one. A *ledger* holds the labels of one entity, so
+//! that rolling features can aggregate them, and it summarises the older ones.
 //!
 //! A label, such as a chargeback, is true for a row during an interval of time. Its entry is *open* while the
 //! label is true, and *closed* once it has been taken back. The entries form a sorted array with a fixed
@@ -37,7 +38,7 @@ impl<'a> Entry<'a> {
     }
 
     /// Closed entries come first, in the order in which they are dropped. Open ones follow in the order in
-    /// which they are folded.
+    /// which they are moved into the ledger's summaries.
     fn sort_key(self) -> (i64, (i64, u64)) {
         (self.until, self.rank())
     }
@@ -61,7 +62,8 @@ impl<'a> Entry<'a> {
     }
 }
 
-/// The length of an entry with a sample of `sample` bytes.
+/// The length of an entry with a sample of `sample` bytes: three fields, the sample's LEB128 length, and the
+/// sample.
 pub(super) fn stride(sample: usize) -> usize {
     let length_bytes = if sample < 0x80 { 1 } else { 2 };
     3 * size_of::<i64>() + length_bytes + sample
@@ -184,6 +186,7 @@ impl Editor {
         self.bytes.drain(indexes.start * self.stride..indexes.end * self.stride);
     }
 
+    /// Appends the stride and the entries; nothing if there are no entries.
     pub(super) fn pack(&self, out: &mut Vec<u8>) {
         if !self.bytes.is_empty() {
             out.extend_from_slice(&(self.stride as u16).to_le_bytes());

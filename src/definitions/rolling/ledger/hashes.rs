@@ -1,4 +1,5 @@
-//! A multiset of hashes with removal, for `distinct` and `unseen` over labels that can be taken back.
+//! A multiset of hashes with removal, for the rolling features `distinct` and `unseen` over labels. A *label*
+//! is a fact about a row, such as a chargeback, that becomes known later and can be taken back.
 //!
 //! Each hash has a count, so that a value stays in the set until its last label is removed. A large set keeps
 //! only the hashes below a threshold. Hashes are uniform, so those are a random sample of the values, from

@@ -1,5 +1,6 @@
-//! The ledger: a series (one part of an entity's window state) whose events can be taken back (protocol rule
-//! 94).
+//! The ledger: a series whose events can be taken back (protocol rule 94). A *series* is the part of a window
+//! state for one aggregated value, and a *window state* is the packed summary from which an entity's rolling
+//! features are read.
 //!
 //! Its events are *labels*: facts that become known about a row later, such as a chargeback. A label counts
 //! from the time at which it turns true until a *reversal* takes it back. A late row must still see the
@@ -16,8 +17,6 @@
 //! ```text
 //! first_sent (8), known_from (8)
 //! entries   prefixed with their length (LEB128)
-//! tiles
-//! ```
 //! tiles
 //! ```
 
@@ -41,7 +40,7 @@ use super::{
     timeline::{Timeline, push_section, take_section},
 };
 
-/// The bounds of `keep` for labels.
+/// The bounds within which the map's `keep` sets the capacity of a ledger.
 const MIN_ENTRIES: usize = 1_024;
 const MAX_ENTRIES: usize = 4_096;
 /// A full ledger still keeps this many closed entries.
@@ -54,7 +53,8 @@ struct Ledger<'a> {
     /// The earliest [`LabelChange::sent`] of its labels. A label that was sent before belongs to a window
     /// state that is gone.
     first_sent: i64,
-    /// Reads before this time are unknown, because a label that was true until then is dropped.
+    /// Reads before this time have no known result, because a label that was true until then has been
+    /// dropped.
     known_from: i64,
     entries: Entries<'a>,
     tiles: &'a [u8],
@@ -96,7 +96,7 @@ pub(super) fn fold(
     change: Option<(LabelChange, &[u8])>,
     out: &mut Vec<u8>,
 ) {
-    // A series whose features are all retired keeps nothing.
+    // A series whose features are all retired (removed from the definition) keeps nothing.
     if next.series.windows_ms.is_empty() {
         return;
     }

@@ -1,4 +1,5 @@
-//! Count, sum and variance of numbers, with removal, for windows over labels that can be taken back.
+//! Count, sum and variance of numbers, with removal. Rolling features over labels need it: a label, such as a
+//! chargeback, can be taken back after it has been aggregated.
 //!
 //! Subtracting in floating point can cancel: after 1e20 is added to 1 and removed again, a plain `f64` sum
 //! is 0. So the sum is kept with twice the precision, and both it and the variance carry an estimate of their
@@ -147,6 +148,7 @@ impl Moments {
 
     /// The sample standard deviation of at least two numbers; `None` if it is inaccurate.
     pub(super) fn stddev(&self) -> Option<f64> {
+        // The second field counts the numbers that equal the bound.
         let are_all_equal = self.min.1 == self.count || self.max.1 == self.count;
         if are_all_equal {
             return Some(0.0);

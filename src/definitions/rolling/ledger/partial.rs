@@ -1,12 +1,14 @@
-//! Partial aggregates of labels, from which a label that is taken back can be removed again.
+//! Partial aggregates of labels, from which a label that is taken back can be removed again. A *label* is a
+//! fact about a row that becomes known later, such as a chargeback.
 //!
-//! A ledger stores one, packed, in each tile (the summary of its older labels over a span of time). A read
-//! builds another, by adding the single labels of a window and merging its tiles.
+//! A *ledger*, which holds the labels of one entity, stores a packed partial aggregate in each tile (the
+//! summary of its older labels over a span of time). A read builds another, by adding the single labels of a
+//! window and merging its tiles.
 
 use super::{entries::Entry, hashes::Hashes, moments::Moments, take};
 use crate::rolling::{layout::SeriesKind, set::hash_of};
 
-/// The samples of some labels, aggregated by the kind of their series.
+/// The samples (packed values) of some labels, aggregated as the kind of their series requires.
 pub(super) enum Partial<'a> {
     Numbers(Moments),
     Set(Hashes),
@@ -30,7 +32,8 @@ impl<'a> Partial<'a> {
                 Partial::Numbers(Moments::EMPTY)
             }
             SeriesKind::Set => Partial::Set(Hashes::EMPTY),
-            // A section over labels refuses `first`, `sequence` and a half-life.
+            // Definitions with `first`, `sequence` or a half-life over labels are refused, so only `Last`
+            // occurs here.
             SeriesKind::First | SeriesKind::Last | SeriesKind::Sequence { .. } => Partial::Last(None),
         }
     }

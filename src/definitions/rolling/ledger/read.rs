@@ -1,4 +1,6 @@
-//! Reads the features of a ledger, the series of labels that can be taken back, at the time of a row.
+//! Reads rolling features from a ledger, at the time of a row. A *ledger* holds the *labels* of one entity:
+//! facts such as a chargeback, which become known later and can be taken back. A row is *late* if its time is
+//! before that of the entity's newest event.
 //!
 //! A window counts the labels that turned true within it and are still true at its end. They come from the
 //! ledger's *entries*, the newest labels one by one, and its *tiles*, the summaries of older ones. All
@@ -56,6 +58,7 @@ pub(in crate::rolling) fn read<'a>(
         }
 
         let known = match (feature.aggregate, &partial) {
+            // A feature without an aggregate counts the labels.
             (None, _) => Some(Scalar::I64(labels)),
             (Some(aggregate), Partial::Numbers(moments)) => of_numbers(aggregate, moments),
             (Some(Aggregate::Unseen), Partial::Set(hashes)) => {

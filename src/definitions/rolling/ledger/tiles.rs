@@ -1,5 +1,6 @@
-//! The tiles of a ledger, oldest first. A ledger keeps its newest labels one by one, as *entries*, and folds
-//! older ones into tiles: partial aggregates over a span of time.
+//! The tiles of a ledger, oldest first. A *ledger* holds the *labels* of one entity for its rolling features:
+//! facts such as a chargeback, which can be taken back. It keeps its newest labels one by one, as *entries*,
+//! and folds older ones into tiles: partial aggregates over a span of time.
 //!
 //! Tiles never overlap, and a true label within the span of a tile is either an entry or in that tile. So the
 //! time of a label that is taken back says which tile to subtract it from.
@@ -16,7 +17,7 @@ use crate::rolling::{
     timeline::{Timeline, push_section, take_section},
 };
 
-/// The longest tile, apart from a sample or the hashes of a set.
+/// The maximum bytes of a tile, apart from a sample or the hashes of a set.
 pub(super) const MAX_FIXED_BYTES: usize = 4 * size_of::<i64>() + size_of::<Moments>();
 /// The most bytes that the sets of all tiles take together: about 5,000 hashes.
 pub(super) const MAX_SET_BYTES: usize = 48 << 10;
@@ -88,8 +89,8 @@ pub(super) fn map_samples<'a>(
     }
 }
 
-/// Repacks the tiles with more labels folded in. It drops the tiles that are too old for any window of
-/// `next`.
+/// Repacks the tiles with more labels folded in. `next` describes the series that is being packed. Tiles that
+/// end at or before its floor are too old for any window, and are dropped.
 pub(super) fn with<'a>(
     packed: &[u8],
     labels: impl Iterator<Item = Entry<'a>>,

@@ -135,6 +135,7 @@ fn copy_spans<T: Copy>(layout: &Layout, memory: &mut [T], height: usize) {
         let len = span.len as usize * height;
         match (span.step as usize, height) {
             (1, _) if len >= LONG => memory.copy_within(from..from + len, to),
+            // A step of zero repeats one column.
             (0, 1) => {
                 let value = memory[from];
                 memory[to..to + len].fill(value);

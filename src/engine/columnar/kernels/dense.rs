@@ -5,7 +5,7 @@
 //! packed into *panels*, each with the weights of a few adjacent outputs.
 //!
 //! A weight is broadcast over a block of rows, so the SIMD vectors are full for any number of outputs. `f32`
-//! dense layers share the plan's [`Panels`]; other weights are packed here.
+//! dense layers share their [`Panels`] with the interpreter; other weights are packed here.
 
 use std::marker::PhantomData;
 
@@ -82,6 +82,8 @@ impl Builder {
         self.emit_dense::<f32, f32, false>(terms, panels)
     }
 
+    /// Emits the kernel. It reads terms of type `I` and computes in `T`: squared distances if `DISTANCE`,
+    /// otherwise products.
     fn emit_dense<I: Packed, T: Packed, const DISTANCE: bool>(
         &mut self,
         terms: &[Term],
@@ -158,6 +160,7 @@ const fn max_outputs<S: Simd, T: Packed>() -> usize {
     if blocks > 1 { blocks - 1 } else { 1 }
 }
 
+/// Evaluates [`max_outputs`] for the instruction set that is chosen at run time.
 struct MaxOutputs<T>(PhantomData<T>);
 
 impl<T: Packed> WithSimd for MaxOutputs<T> {
@@ -168,7 +171,7 @@ impl<T: Packed> WithSimd for MaxOutputs<T> {
     }
 }
 
-/// `OUTPUTS` columns of a panel, from the `first` on.
+/// The kernel for `OUTPUTS` adjacent outputs of a panel, starting at `first`.
 struct Group<'a, I, T, const OUTPUTS: usize, const DISTANCE: bool> {
     panel: PanelView<'a, T>,
     first: usize,
@@ -208,6 +211,7 @@ impl<I: Packed, T: Packed, const OUTPUTS: usize, const DISTANCE: bool> WithSimd
                 }
             }
 
+            // Add the bias, and clamp from below at `least`, which applies a fused ReLU.
             for output in 0..OUTPUTS {
                 let bias = T::splat(simd, bias[output]);
                 let least = T::splat(simd, *panel.least);

@@ -217,6 +217,7 @@ pub(super) fn min<T: Packed>(a: T, b: T) -> T {
 #[inline(always)]
 fn apply<T: Copy>(pair: Pair<'_, T>, lanes: usize, out: &mut [T], function: impl Fn(T, T) -> T) {
     match pair {
+        // Constants that are as many as the results, as in a tile of one row, pair up like columns below.
         Pair::ConstantRight(left, right) if right.len() < out.len() => {
             with_constants(left, right, lanes, out, function)
         }

@@ -82,6 +82,7 @@ fn integers_to_floats(values: &mut [f64]) -> Option<()> {
     let mut shifted = 0;
     for value in values {
         shifted |= value.to_bits().wrapping_add(INTEGER_LIMIT as u64);
+        // The floats around the bias are one apart, so adding an integer to its bits adds it to its value.
         *value = f64::from_bits(value.to_bits().wrapping_add(INTEGER_BIAS.to_bits())) - INTEGER_BIAS;
     }
     (shifted < 2 * INTEGER_LIMIT as u64).then_some(())

@@ -31,7 +31,8 @@ impl Math<'_> {
     }
 }
 
-/// `N` results at a time: a block of lanes, or adjacent columns if there is one lane.
+/// Multiplies the matrices, `N` results at a time: a block of lanes, or adjacent matrix columns if there is
+/// only one lane.
 #[inline(always)]
 fn multiply<T: Packed, const N: usize>(
     [left, right]: [&[T]; 2],

@@ -48,6 +48,7 @@ impl Builder {
 
         self.cost.work += terms.len() * k;
         let both = each_precision!(Precision::holding(terms), T => self.each_line::<T>(Top { order, k }, terms, lines, 2 * k))?;
+        // Each line's result is `k` values followed by `k` indices. Separate the two halves.
         Some(
             [0, 1].map(|half| Lines { outer: lines.outer, along: 2, inner: k * lines.inner }.at(&both, half)),
         )
@@ -97,6 +98,7 @@ impl LineKernel for Top {
             if all(values, *strip.result(k - 1), |value, worst| value <= worst) {
                 continue;
             }
+            // NaN has no rank, so give up and leave the batch to the interpreter.
             all(values, values, |value, _| !value.is_nan()).then_some(())?;
 
             // The new element goes to the first rank that it beats, and each displaced one moves down.

@@ -25,7 +25,8 @@ use crate::{
 
 /// Tables of at most this many entries are searched by comparing each entry with all lanes.
 const SMALL: usize = 8;
-/// The exclusive upper bound of indices. Adding it to an index moves the index into the low bits of an `f32`.
+/// The exclusive upper bound of indices. Adding it to an index, as an `f32`, leaves that index in the low
+/// bits of the mantissa; see [`position`].
 const MAX_ENTRIES: usize = 1 << 23;
 
 impl Builder {

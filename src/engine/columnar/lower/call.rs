@@ -3,7 +3,9 @@
 //! A lowering rule translates one operator into instructions of a columnar program. Its inputs are
 //! [`Symbol`]s, which describe a tensor for a single row, with one [`Term`] (a column or a constant) per
 //! element. Before the rule is called, the node is *probed*: the kernel of the plan (the ordinary
-//! interpreter) runs on a made-up row, so rules need not validate the node or infer shapes themselves.
+//! interpreter) runs on a made-up row, so rules need not validate the node or infer shapes themselves. A rule
+//! must also follow the *batch axis*, the dimension that grows with the number of rows, to prove that the
+//! node keeps rows apart.
 //!
 //! `None` means throughout that the node cannot be lowered, and the model is left to the plan.
 
@@ -140,7 +142,8 @@ impl<'a> Call<'a> {
         operators::axis(self.spec.int("axis", default).ok()?, self.input(0)?.shape.len()).ok()
     }
 
-    /// The lines of the first input along `axes`; `None` if they would span several rows.
+    /// Describes the first input as *lines*, the runs of elements along `axes`. Returns `None` if a line
+    /// would span several rows.
     pub(super) fn lines(&self, axes: Range<usize>) -> Option<Lines> {
         let input = self.input(0)?;
         if input.len() == 0 || axes.clone().any(|axis| input.is_batch_axis(axis)) {

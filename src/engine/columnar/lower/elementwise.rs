@@ -23,6 +23,7 @@ pub(crate) fn variadic(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered
     if operands.len() != 2 && !matches!(call.name(), "Sum" | "Mean" | "Max" | "Min") {
         return None;
     }
+    // The result of `PRelu` has the shape of its first input, so the slope must not add a batch axis.
     if call.name() == "PRelu" && batch != call.input(0)?.batch {
         return None;
     }
@@ -81,6 +82,8 @@ fn arithmetic(builder: &mut Builder, call: &Call<'_>, left: &[Term], right: &[Te
             math.select(&is_negative, &scaled, left)
         }
         "Mod" if call.dtype().is_integer() => {
+            // The remainder is `left - whole * right`. With `fmod` the quotient is truncated, which gives the
+            // sign of the dividend; otherwise it is floored, which gives that of the divisor.
             let quotient = math.binary(Binary::Div, left, right)?;
             let whole = match call.spec.flag("fmod", false).ok()? {
                 true => math.builder.cast(&quotient, DType::I64)?,
@@ -155,6 +158,7 @@ pub(crate) fn cast(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
         (from, to) if from == to => call.gives([terms]),
         (DType::Str, _) => None,
         _ if terms.iter().any(|term| matches!(term, Term::Rows(_))) => None,
+        // These casts change no value, and columns store all of these types as floats.
         (DType::Bool | DType::I32, DType::I32 | DType::I64) => call.gives([terms]),
         (_, to) => call.gives([builder.cast(&terms, to)?]),
     }

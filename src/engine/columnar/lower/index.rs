@@ -13,7 +13,8 @@ use crate::{
     operators::{axis, walked},
 };
 
-/// Indexing into a row takes two instructions for each candidate.
+/// The longest axis that row-dependent indices may select from. Each position along it costs two
+/// instructions, a comparison and a selection.
 const MAX_CANDIDATES: usize = 64;
 
 pub(crate) fn gather(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
@@ -22,6 +23,7 @@ pub(crate) fn gather(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> 
     let at = call.axis(0)?;
     let lines = call.lines(at..at + 1)?;
 
+    // With constant indices, only the terms of one input, the data, are rearranged.
     if indices.constant().is_some() {
         return moved(
             builder,

@@ -1,4 +1,5 @@
-//! Lowering: compiles a graph to a columnar program by evaluating it symbolically, for one row.
+//! Lowering: compiles a graph to a columnar program by evaluating it symbolically, for one row. The program
+//! runs on many rows at once, and keeps each element of a row in a *column*, with one value per row.
 //!
 //! Each value of the graph becomes a [`Symbol`], which names the column or constant that will hold each of
 //! its elements. If a node cannot be lowered, the model has no program and runs on the plan, the interpreter
@@ -89,7 +90,8 @@ struct Lowering<'a> {
 }
 
 impl Lowering<'_> {
-    /// The first dimension of every input must be the batch, and the others must be fixed.
+    /// Lowers a whole model. The first dimension of every input must be the batch, and the others must be
+    /// fixed.
     fn model(mut self, graph: &Graph, plan: &Plan) -> Result<Program, Obstacle> {
         // Either all inputs have a variable first dimension, or the model was exported for exactly one row.
         let all = |test: fn(&Dim) -> bool| {

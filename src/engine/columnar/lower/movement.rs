@@ -15,8 +15,8 @@ use crate::{
     tensor::Element,
 };
 
-/// Rearranges the terms of the first `count` inputs. The mapping is found by running the plan's kernel on
-/// element indices.
+/// Rearranges the terms of the first `count` inputs; `batch` is the batch axis of the results. The mapping is
+/// found by running the interpreter's kernel for the node on element indices.
 pub(super) fn moved(
     builder: &mut Builder,
     call: &Call<'_>,
@@ -57,7 +57,7 @@ pub(crate) fn split(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
 
 pub(crate) fn slice(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let input = call.input(0)?;
-    // The kernel reads either the attributes or the inputs.
+    // The bounds are attributes in old opsets and inputs in newer ones. A node that has both is ambiguous.
     if call.inputs.len() != 1 && (call.spec.has_attribute("axes") || call.spec.has_attribute("starts")) {
         return None;
     }

@@ -17,6 +17,7 @@ use crate::{
     operators::{dense_panels, einsum_labels, row_major, walked},
 };
 
+/// The engine's fused dense layer: `activation(x * weights + bias)`, with constant weights.
 pub(crate) fn dense(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     // The sums run along the last axis, which must not be the batch axis.
     let rank = call.input(0)?.shape.len();
@@ -44,6 +45,7 @@ pub(crate) fn dense(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     }
 }
 
+/// `CDist`: the distance of each row from each of a list of constant vectors.
 pub(crate) fn distances(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let terms = call.terms(builder, 0)?;
     let inner = call.lines(1..2)?.along;
@@ -156,8 +158,8 @@ fn contract(builder: &mut Builder, call: &Call<'_>, equation: &str) -> Option<Lo
     let right = Factor::new(builder, right, &axes[1], sizes.len())?;
     let batch = broadcast_batch(&[(&left.shape, left.batch), (&right.shape, right.batch)], &sizes)?;
 
-    // The plan sums over a label that only one operand has before it multiplies, and does not broadcast named
-    // labels.
+    // Refuse the cases in which this product would mix rows or differ from the interpreter. The interpreter
+    // sums over a label that only one operand has before it multiplies, and does not broadcast named labels.
     let is_broadcast = |axis| left.batch != right.batch && axes.iter().all(|own| own.contains(&axis));
     let keeps_rows = |BatchAxis { axis, .. }| axis < kept && !(call.name() == "Einsum" && is_broadcast(axis));
     if !batch.is_none_or(keeps_rows) || left.shape[kept..] != right.shape[kept..] {
@@ -179,6 +181,7 @@ fn contract(builder: &mut Builder, call: &Call<'_>, equation: &str) -> Option<Lo
     let shape = [&rows, &inner, &columns].map(|axes| picked(&sizes, axes).iter().product());
     let products = multiply(&mut builder.math(call.precision()), &left, &right, shape)?;
 
+    // The products are laid out in the order of these groups. Rearrange them to the order of the output.
     let order = [shared, rows, columns].concat();
     let mut strides = vec![0; kept];
     for (&axis, stride) in order.iter().zip(row_major(&picked(&sizes, &order))) {

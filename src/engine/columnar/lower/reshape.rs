@@ -46,6 +46,8 @@ fn regroup(builder: &mut Builder, call: &Call<'_>, axis: Option<usize>) -> Optio
     let batch = match (input.batch, axis) {
         (None, None) => None,
         (Some(_), Some(axis)) => {
+            // `run` consecutive elements belong to one row, and one index along the new batch axis covers
+            // `after` elements. Each such index must lie within one row, and the axis must cover whole rows.
             let run = input.row_run();
             let after = shape[axis + 1..].iter().product();
             if !run.is_multiple_of(after) || !(shape[axis] * after).is_multiple_of(run) {
@@ -79,6 +81,7 @@ pub(crate) fn flatten(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered>
     let input = call.input(0)?;
     let at = call.spec.int("axis", 1).ok()?;
     let at = if at < 0 { at + input.shape.len() as i64 } else { at };
+    // The result is a matrix: the axes before `at` merge into its axis 0, and the others into its axis 1.
     regroup(builder, call, input.batch.map(|batch| usize::from(batch.axis as i64 >= at)))
 }
 
@@ -90,7 +93,8 @@ pub(crate) fn squeeze(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered>
     if !call.spec.has(1) && !call.spec.has_attribute("axes") {
         axes = all.clone().filter(|&axis| input.shape[axis] == 1 && !input.is_batch_axis(axis)).collect();
         if input.batch.is_some() {
-            // A batch of one row would lose its batch axis too.
+            // For a batch of one row the operator would remove the batch axis too, so such a batch is left to
+            // the interpreter.
             builder.min_rows = 2;
         }
     }

@@ -17,7 +17,7 @@ use crate::{
 };
 
 impl Lowering<'_> {
-    /// Only scans forwards along the first dimension, which must not be the batch.
+    /// Unrolls a `Scan`. It must run forwards along the first dimension, which must not be the batch.
     pub(super) fn scan(&mut self, spec: &Spec<'_>, inputs: &[Option<&Symbol>]) -> Option<Vec<Symbol>> {
         let is_default =
             |name| spec.ints(name).is_ok_and(|list| list.unwrap_or_default().iter().all(|value| *value == 0));

@@ -9,6 +9,7 @@ use crate::columnar::Term::{self, Constant, Rows};
 pub(super) fn combine(operator: &str, left: Term, right: Term) -> Option<Term> {
     let rows =
         |factor: f64| (factor >= 1.0 && f64::from(factor as u32) == factor).then_some(Rows(factor as u32));
+    // Adding 0.0 turns a negative zero, which integers do not have, into zero.
     let small = |value: f64| (value.abs() < u32::MAX.into()).then_some(Constant(value.trunc() + 0.0));
 
     match (operator, left, right) {

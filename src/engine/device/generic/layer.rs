@@ -32,6 +32,7 @@ pub(super) fn apply<B: Backend>(
             }
             _ => return None,
         },
+        // Pooling has no padding (`[0; 2]`), and rounds the size of its output down (the final `false`).
         Layer::MaxPool { kernel, stride, dilation } => {
             B::max_pool2d(x, kernel, stride, [0; 2], dilation, false)
         }
@@ -52,6 +53,7 @@ pub(super) fn apply<B: Backend>(
             let padding = options.padding_begin();
             let dilation = options.dilation;
             let options = DeformConvOptions::new(stride, padding, dilation, groups, offset_groups);
+            // burn takes the offsets before the filters, and the mask before the bias.
             B::deform_conv2d(x, input(2)?, input(1)?, input(4), input(3), options)
         }
         #[cfg(feature = "media")]

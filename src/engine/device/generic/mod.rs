@@ -143,6 +143,7 @@ impl<B: Backend> Device for Burn<B> {
     }
 
     fn cast(&self, tensor: &Handle, to: DType) -> Option<Handle> {
+        // A target without a number type is `Bool`.
         let result: Primitive<B> = match (Primitive::<B>::of(tensor)?, number_type(to)) {
             (Float(x), Some(to)) if to.is_float() => Float(B::float_cast(x, to.into())),
             (Float(_), Some(_)) => return None,

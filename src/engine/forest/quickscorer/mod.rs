@@ -1,5 +1,6 @@
-//! QuickScorer, for small trees and many rows: evaluates every split on vectors of rows and masks out
-//! unreachable leaves.
+//! QuickScorer, which finds the leaves that many rows reach in a small decision tree: it evaluates every
+//! split on vectors of rows and masks out unreachable leaves. This file builds its tables from the tree's
+//! *cells*, the compiled nodes, and [`avx512`] runs them.
 //!
 //! Leaves are numbered from left to right. A row that goes right at a split cannot reach the leaves of the
 //! left subtree, and its exit leaf is the first that no split masks out (Lucchese et al., "QuickScorer",
@@ -79,6 +80,7 @@ struct Half<'a> {
 impl SmallTrees {
     /// Adds the forest's next tree, whose first cell is its root.
     pub(super) fn push<X: Scalar, I: Index>(&mut self, cells: &[Cell<X, I>]) {
+        // The kernel exists only for `f32` and AVX-512. `as_f32` serves as a test of the type here.
         let is_of_use = X::as_f32::<0>(&[]).is_some() && avx512::is_at_hand();
         let mut seen = Seen::default();
         // Cell indices are stored as bytes, so a small tree also has at most 256 cells.
@@ -160,8 +162,9 @@ impl Seen {
 }
 
 impl SmallTree<'_> {
-    /// Writes the payload of the leaf that each row reaches. `cells` starts at the tree's root, and `rows`
-    /// has one column per slot. Returns false and does nothing unless `X` is `f32`.
+    /// Writes the payload (the weight, or an index of the weights) of the leaf that each row reaches. `cells`
+    /// starts at the tree's root, and `rows` has one column for each feature that the forest compares.
+    /// Returns false and does nothing unless `X` is `f32`.
     pub(super) fn reach<X: Scalar, I: Index>(
         self,
         cells: &[Cell<X, I>],

@@ -17,7 +17,9 @@ use super::{
     dense::Readers,
 };
 
-/// Internal attributes, set only by this pass.
+/// The internal attributes, which only this pass sets. `relu` and `pool` record the fused operators, and
+/// `tiled` selects the kernel. The last two say that the input or the output has the blocked layout; see
+/// [`connect`].
 const MADE: [&str; 5] = ["relu", "pool", "tiled", "takes_blocks", "gives_blocks"];
 
 pub(super) fn fuse(graph: &mut Graph) {
@@ -148,7 +150,8 @@ fn is_tiled(graph: &Graph, node: &Node) -> bool {
         && pool.is_none_or(|shape| *shape == Attribute::Ints(vec![2, 2]))
 }
 
-/// Uses the channel-blocked layout for the tensor between two tiled convolutions.
+/// Lets two consecutive tiled convolutions pass their tensor in the blocked layout, in which the channels of
+/// one position lie side by side.
 fn connect(graph: &mut Graph, index: usize, readers: &Readers) {
     let is_tiled = |node: &Node| node.attributes.contains_key("tiled");
     let Some(reader) = readers.of(&graph.nodes[index]) else { return };
@@ -198,6 +201,7 @@ fn pool(graph: &mut Graph, index: usize, readers: &Readers) {
         .and_then(|filters| graph.constant(filters))
         .map(|filters| filters.shape.len());
     if let Some(reader) = readers.of(&graph.nodes[index])
+// The pool must cover all spatial dimensions. The filters have two more, for output and input channels.
         && let Some(shape) = side_by_side(&graph.nodes[reader]).filter(|shape| Some(shape.len() + 2) == rank)
     {
         graph.nodes[index].attributes.insert("pool".to_owned(), Attribute::Ints(shape));

@@ -26,6 +26,7 @@ pub(super) fn restore(graph: &mut Graph) {
 /// Matches `Add(|c|², Add(ReduceSumSquare(x), Gemm(x, c)))` at node `index`, and returns `x` and `c`.
 fn measured(graph: &Graph, givers: &[Option<usize>], index: usize) -> Option<(ValueId, ValueId)> {
     let giver = |value: ValueId| givers[value.index()].map(|giver| &graph.nodes[giver]);
+    // `squares` is `|c|²`, `own` is `|x|²`, and `products` is `-2xc`.
     let (squares, rest) = pair(&graph.nodes[index], "Add")?;
     let (own, products) = pair(giver(rest)?, "Add")?;
     let own = giver(own)?;

@@ -25,6 +25,7 @@ pub(super) fn keep_wide(graph: &mut Graph, options: &Options) {
     for node in &graph.nodes {
         let given = halves(graph, node, false);
         let read = halves(graph, node, true);
+        // An operator either computes in `f32`, or only moves `f16` data, or else needs its inputs as `f16`.
         if widens(&Spec::new(graph, node, options)) {
             for value in given {
                 groups.given_wide[value] = true;

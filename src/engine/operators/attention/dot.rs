@@ -34,6 +34,7 @@ enum Mode {
     Weights,
 }
 
+/// The settings of an Attention or FlexAttention node.
 struct Attention {
     /// `q_num_heads` and `kv_num_heads`, which 3-D inputs need.
     heads: Option<usize>,
@@ -147,6 +148,7 @@ pub(in crate::operators) fn flex(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     Attention::plain(spec)?.kernel(spec)
 }
 
+/// Computes the softmax of each row in place, given the length of a row.
 type Softmax<T> = fn(&mut [T], usize);
 
 impl Attention {
@@ -182,6 +184,8 @@ impl Attention {
     ) -> Result<SmallVec<[Tensor; 2]>, Reason> {
         let input_heads =
             |index: usize, heads| Heads::<T>::new(&args.shape(index)?, args.elements(index)?, heads);
+        // A 3-D input has all heads packed into its last axis. `Y` is then packed too; the other outputs
+        // never are.
         let packed = args.shape(0)?.len() == 3;
         let queries = input_heads(0, self.heads)?;
         let mut keys = input_heads(1, self.kv_heads)?;
@@ -278,6 +282,8 @@ impl Attention {
         for (number, row) in scores.data.chunks_exact_mut(keys.max(1)).enumerate() {
             // The query's batch item, head and position.
             let query = [number / rows / heads, number / rows % heads, number % rows];
+            // The queries line up with the last keys: they follow the cached keys or, with
+            // `nonpad_kv_seqlen`, end at the last key that is not padding.
             let count = counts.map(|counts| counts[query[0]]);
             let offset = count.map_or(past as i64, |count| count.saturating_sub(rows as i64));
             let mut seen = self.bounds.seen(query[2], offset, keys);

@@ -23,6 +23,7 @@ use super::{
     heads::Heads,
 };
 
+/// The settings of a LinearAttention node.
 struct Linear {
     heads: usize,
     kv_heads: usize,
@@ -31,6 +32,7 @@ struct Linear {
     /// Whether to use the delta rule: a step corrects the value stored for its key instead of adding to it.
     delta: bool,
     scale: Option<f64>,
+    /// The maximum number of elements in a tensor.
     limit: usize,
 }
 

@@ -94,7 +94,8 @@ impl<T: Float> Mask<T> {
     }
 }
 
-/// Adds the mask to one query's scores, with `-inf` outside `seen`. Returns whether any key remains visible.
+/// Adds the mask to one query's scores, with `-inf` outside `seen`. `query` is its batch item, head and
+/// position. Returns whether any key remains visible.
 pub(super) fn apply_mask<T: Float>(
     query: [usize; 3],
     seen: Range<usize>,

@@ -35,6 +35,7 @@ pub(in crate::operators) fn causal(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     Ok(Kernel::host_many(move |args| each_float!(args.dtype(0)?, F => convolved::<F>(args, swish, limit))))
 }
 
+/// Returns the output and the next state. `swish` applies that activation to each sum.
 fn convolved<T: Float>(
     args: &Args<'_, '_>,
     swish: bool,

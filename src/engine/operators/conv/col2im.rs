@@ -1,8 +1,8 @@
 //! The native kernel for ConvTranspose: a matrix product, followed by col2im.
 //!
-//! The input of a group, `[channels, positions]`, is packed into panels and multiplied by the transposed
-//! weights. Each row of the product belongs to one output channel and one kernel element, and is added to
-//! that channel at the element's offset.
+//! The input of a group, `[channels, positions]`, is packed into *panels*, a layout for SIMD, and multiplied
+//! by the transposed weights. Each row of the product belongs to one output channel and one kernel element,
+//! and is added to that channel at the element's offset. This second step is called col2im.
 
 use super::{
     super::{
@@ -47,6 +47,7 @@ pub(super) fn convolve<T: Packed>(
     let mut product = vec![T::zero(); block * positions];
     let groups = input.chunks_exact(inner * positions).zip(filters.chunks_exact(inner * rows).cycle());
     for ((input, filters), output) in groups.zip(output.chunks_exact_mut(shapes.channels * size)) {
+        // The panels are dropped after each group, so the count of live bytes is then reset to this value.
         let alive = budget::alive();
         let panels = Panels::new(input, positions).ok_or("not enough memory to pack `X`")?;
         for first in (0..rows).step_by(block) {

@@ -55,8 +55,8 @@ pub(in crate::operators) fn deform(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     })
 }
 
-/// Checks the shapes of `offset`, `B` and `mask`. Returns the element count of the im2col matrix, which burn
-/// allocates at once.
+/// Checks the shapes of `offset`, `B` and `mask` against the output's `shape`. `of_offsets` is the attribute
+/// `offset_group`. Returns the element count of the im2col matrix, which burn allocates at once.
 fn check(
     args: &Args<'_, '_>,
     shapes: &Shapes,

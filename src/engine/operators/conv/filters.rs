@@ -121,6 +121,7 @@ pub(super) fn lanes(arch: Arch) -> usize {
     arch.dispatch(Lanes)
 }
 
+/// Asks the dispatched instruction set for its number of `f32` lanes.
 struct Lanes;
 
 impl WithSimd for Lanes {

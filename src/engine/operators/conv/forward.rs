@@ -1,4 +1,5 @@
-//! Conv: chooses among the native kernels, and builds the kernel for burn, the tensor library.
+//! The ONNX operator Conv: chooses among the engine's own (*native*) kernels, and builds the kernel for burn,
+//! the tensor library.
 //!
 //! - [`packed`] is for constant `f32` weights, which it rearranges for SIMD once, at load. Suitable 3x3
 //!   filters get the tiled kernel.
@@ -77,6 +78,8 @@ pub(super) fn on_host(args: &Args<'_, '_>, shapes: &Shapes, output: &[usize]) ->
     };
 
     if shapes.axes.len() <= RANK && count > 0 && shapes.channels > 0 {
+        // Both SIMD kernels read a padded copy of the input, the frame. `framed` and `packed` are the element
+        // counts of that copy and of the packed weights.
         let frame = Frame::new(&shapes.axes);
         let framed = frame.extent(shapes.channels, 0);
         let packed =
@@ -153,6 +156,8 @@ fn by_tiles(spec: &Spec<'_>, weights: Arc<Tensor>, bias: &[f32]) -> Result<Kerne
     let mut filters = Tiled::new(weights, bias);
     filters.relu = spec.flag("relu", false)?;
     filters.pool = !pool.is_empty();
+    // These flags say whether the input and the output are channel-blocked, the layout that consecutive tiled
+    // layers pass to each other.
     filters.blocked = [spec.flag("takes_blocks", false)?, spec.flag("gives_blocks", false)?];
 
     Ok(Kernel::host(move |args| {
@@ -174,6 +179,7 @@ fn pooled(mut shape: Vec<usize>, pool: &[usize]) -> Result<Vec<usize>, Reason> {
     Ok(shape)
 }
 
+/// Runs the convolution on burn. On the CPU, it becomes a matrix product if the shapes suit that.
 pub(super) fn on_device(
     operands: &mut Operands<'_, '_, '_>,
     shapes: &Shapes,

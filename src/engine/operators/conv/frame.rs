@@ -15,7 +15,7 @@ pub(super) const RANK: usize = 3;
 /// Elements per cache line.
 const LINE: usize = 16;
 
-/// One spatial axis of the input.
+/// The layout of one spatial axis of the input, with all of its tracks.
 #[derive(Clone, Copy)]
 pub(super) struct Track {
     pub(super) axis: Axis,
@@ -61,6 +61,7 @@ pub(super) struct Frame {
 impl Frame {
     /// The layout for a window of at most [`RANK`] dimensions.
     pub(super) fn new(axes: &[Axis]) -> Frame {
+        // A missing axis has one element and one window position.
         const ALONE: Axis = Axis { size: 1, kernel: 1, stride: 1, dilation: 1, before: 0, after: 0, out: 1 };
         let missing = RANK - axes.len();
         let mut tracks =

@@ -12,7 +12,8 @@ use super::super::{
 
 /// The number of window positions that a backend unfolds (im2col) at a time.
 const TILE: usize = 512;
-/// Units of work for burn-ndarray to address a row of a matrix.
+/// Units of work (about a nanosecond each) for burn-ndarray, the CPU backend of the tensor library burn, to
+/// address a row of a matrix.
 const ROW_WORK: usize = 8;
 /// Units of work for burn-ndarray to slice an array of higher rank.
 const SLICE_WORK: usize = 32;

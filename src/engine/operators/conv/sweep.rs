@@ -90,6 +90,8 @@ impl WithSimd for Convolve<'_> {
                 let output = &mut output[block.first * count..][..block.count * count];
                 for strip in &positions.strips {
                     let input = &framed[strip.start..];
+                    // The bias is padded to whole vectors, so its length tells whether the block is one
+                    // vector wide.
                     if block.bias.len() == S::F32_LANES {
                         self.strip::<S, 1, SUMS>(simd, block, strip, input, &mut sums, output);
                     } else if S::REGISTER_COUNT >= 32 {

@@ -202,6 +202,7 @@ impl Transposed {
         // `output_shape`, or else SAME padding, dictates the size. Without either, `pads` does.
         let same = if self.sliding.is_same() { size.checked_mul(stride) } else { None };
         if same.is_some() && span < stride {
+            // ONNX and ONNX Runtime disagree on this case, in which the padding would be negative.
             return Err(narrow(span, stride));
         }
         let asked = of(&self.asked, "output_shape")?.or(same);

@@ -1,8 +1,10 @@
 //! Conv as a matrix product of the filters and the unfolded input (im2col), for the backend `ndarray`.
 //!
-//! burn-ndarray's own convolution makes two array views for each weight and row of the output, and is
-//! optimised for size in the profile `release`. Its matrix products are those of the crate `matrixmultiply`,
-//! which is optimised for speed.
+//! That backend is burn-ndarray, the CPU backend of the tensor library burn. Its own convolution is slow: it
+//! makes two array views for each weight and row of the output, and is optimised for size in the profile
+//! `release`. Its matrix products are those of the crate `matrixmultiply`, which is optimised for speed.
+//!
+//! *Unfolding* copies the input elements under each position of the window into one column of a matrix.
 
 use super::{
     super::{

@@ -76,7 +76,8 @@ fn evaluate<T: Number + Element>(
 }
 
 /// Numbers the labels of an equation, those of the result first. Returns the labels of each tensor, and the
-/// size of each label.
+/// size of each label. The compiler of columnar programs, which run a whole model over tiles of rows, uses
+/// this to translate an Einsum.
 pub(crate) fn einsum_labels(equation: &str, shapes: &[&[usize]]) -> Option<(Vec<Vec<usize>>, Vec<usize>)> {
     let labels = Equation::parse(equation, shapes.len()).ok()?.labels(shapes).ok()?;
     let summed = labels.sizes.keys().filter(|label| !labels.output.contains(label));

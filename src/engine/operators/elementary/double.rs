@@ -15,7 +15,8 @@ use crate::{
 
 /// `1.5 * 2^52`. Adding this rounds to an integer, which is then in the low bits.
 pub(super) const ROUNDER: f64 = 6_755_399_441_055_744.0;
-/// Constants in two parts. Products of the first with integers of up to 20 bits are exact.
+/// `ln 2` and pi, each as the sum of two parts. Products of the first with integers of up to 20 bits are
+/// exact.
 const LN_2: (f64, f64) = (f64::from_bits(0x3fe6_2e42_fee0_0000), 1.908_214_929_270_587_7e-10);
 const PI: (f64, f64) = (f64::from_bits(0x4009_21fb_5440_0000), 1.215_420_101_301_238_4e-10);
 
@@ -66,8 +67,10 @@ fn at_most<S: Simd>(simd: S, x: F64s<S>, bound: f64) -> F64s<S> {
 
 #[inline(always)]
 fn exp<S: Simd>(simd: S, x: F64s<S>) -> F64s<S> {
+    // Beyond these bounds the result is infinite or zero anyway.
     let (n, rest) = parts(simd, f64::at_least(simd, at_most(simd, x, 710.0), simd.splat_f64s(-746.0)));
-    // Scale by `2^n` in two steps, so that the result can be subnormal or infinite.
+    // Scale by `2^n` in two steps, so that the result can be subnormal or infinite. Each factor gets half of
+    // `n`, plus the exponent bias of 1023.
     let low = each(n, |n: u64| (n.wrapping_add(2046) / 2) << 52);
     let high = each(n, |n: u64| (n.wrapping_add(2047) / 2) << 52);
     simd.mul_f64s(simd.mul_add_e_f64s(low, rest, low), high)

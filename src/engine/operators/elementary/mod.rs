@@ -65,6 +65,7 @@ fn power<S: Simd>(simd: S, exponent: S::u32s) -> F32s<S> {
 /// `exp(x)`.
 #[inline(always)]
 pub(super) fn exp<S: Simd>(simd: S, x: F32s<S>) -> F32s<S> {
+    // The bias is twice that of an `f32` exponent, 127, because `n` is split between two powers below.
     let (n, rest) = parts(simd, x, 254.0);
     // `2^n` is not representable for the largest and smallest results, so scale in two steps.
     let half = simd.wrapping_dyn_shr_u32s(n, simd.splat_u32s(1));
@@ -77,7 +78,8 @@ pub(super) fn exp<S: Simd>(simd: S, x: F32s<S>) -> F32s<S> {
 /// `1 / (1 + exp(-x))`. Results near zero keep their relative accuracy.
 #[inline(always)]
 pub(super) fn logistic<S: Simd>(simd: S, x: F32s<S>) -> F32s<S> {
-    // Compute half the exponential, because the full one would overflow too early.
+    // Compute half the exponential, because the full one would overflow too early. A bias of 126 instead of
+    // 127 halves it.
     let (n, rest) = parts(simd, simd.neg_f32s(x), 126.0);
     let half = simd.splat_f32s(0.5);
     let power = power(simd, n);
@@ -154,6 +156,7 @@ fn ln<S: Simd>(simd: S, x: F32s<S>) -> F32s<S> {
 /// The error function: an odd polynomial near zero, else `1 - exp(polynomial)`. Both are minimax fits.
 #[inline(always)]
 fn erf<S: Simd>(simd: S, x: F32s<S>) -> F32s<S> {
+    /// The magnitude at which the first approximation gives way to the second.
     const SEAM: f32 = 0.9;
     /// Coefficients of `erf(x) / x - 1` in `x^2`.
     const NEAR: [f32; 6] =
@@ -263,6 +266,7 @@ impl Elementary {
     }
 }
 
+/// The arguments of [`Elementary::apply`], as a type that `pulp` can dispatch to the CPU's instruction set.
 struct Apply<'a> {
     function: Elementary,
     values: &'a mut [f32],

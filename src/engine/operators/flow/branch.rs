@@ -18,6 +18,7 @@ pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal
         return Err(Refusal::invalid("expected `cond` of type bool"));
     }
 
+    // The output types of each branch, which must declare 0 inputs.
     let yes = given(spec.body("then_branch")?, 0)?;
     let no = given(spec.body("else_branch")?, 0)?;
     if yes != no {

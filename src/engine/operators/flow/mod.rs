@@ -1,5 +1,5 @@
-//! Control flow: If, Loop and Scan. Each subgraph is compiled to its own routine, which the node's kernel
-//! executes with separate slots.
+//! The ONNX operators for control flow: If, Loop and Scan. Each subgraph is compiled to its own [`Routine`],
+//! which the node's kernel executes with separate slots for its values.
 //!
 //! A subgraph has two kinds of input. Its *formals* are those that it declares, and that the operator passes,
 //! such as a loop's counter. Its *captures* are the values of the enclosing graph that it reads; the node has

@@ -26,6 +26,7 @@ const FIRST: usize = 2;
 /// The types of the inputs of `body`: the iteration number, the condition and the loop-carried values.
 pub(super) fn formals(spec: &Spec<'_>) -> Result<Vec<Type>, Refusal> {
     let counters = [DType::I64, DType::Bool].map(|dtype| Ok(Type::Tensor(dtype)));
+    // `own` counts the node's inputs without the values that `body` captures from the enclosing graph.
     let carried = (FIRST..spec.body("body")?.own).map(|input| spec.kind(input));
     counters.into_iter().chain(carried).collect()
 }
@@ -89,6 +90,7 @@ pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     Ok(Kernel::host_many(move |args| repeat.run(args).map(SmallVec::from_vec)))
 }
 
+/// A compiled Loop node.
 struct Repeat {
     inner: Inner,
     has_count: bool,
@@ -110,6 +112,7 @@ impl Repeat {
 
         let mut round = 0;
         while round < trip_count && condition {
+            // Count the iteration against the run's limit, so that an endless loop fails.
             args.round(self.limits.steps)?;
             let counters = [Tensor::i64([], vec![round]), Tensor::new([], Data::Bool(vec![condition]))];
             let given = counters.into_iter().chain(std::mem::take(&mut carried)).map(Slot::Host);
@@ -123,6 +126,7 @@ impl Repeat {
             round += 1;
         }
 
+        // Each scan output is stacked along axis 0, in the order of the iterations.
         for (stack, (_, shape)) in stacks.into_iter().zip(&self.collected) {
             carried.push(stack.finish(0, false, shape)?);
         }

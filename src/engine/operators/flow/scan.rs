@@ -33,6 +33,7 @@ fn first(spec: &Spec<'_>) -> usize {
 
 /// The types of the inputs of `body`: the state variables, then the scan inputs.
 pub(super) fn formals(spec: &Spec<'_>) -> Result<Vec<Type>, Refusal> {
+    // `own` counts the node's inputs without the values that `body` captures from the enclosing graph.
     (first(spec)..spec.body("body")?.own).map(|input| spec.kind(input)).collect()
 }
 
@@ -109,6 +110,7 @@ pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
+/// A compiled Scan node.
 struct Scan {
     inner: Inner,
     /// The index of the node's first state variable.
@@ -181,6 +183,7 @@ impl Scan {
         let mut stacks: Vec<Stack> =
             collected.iter().map(|(dtype, _)| Stack::new(Data::empty(*dtype), self.limits)).collect();
         for round in 0..length {
+            // Count the iteration against the run's limit.
             args.round(self.limits.steps)?;
             let slices =
                 slices(inputs.iter().zip(&axes).zip(&self.inputs).map(|((view, at), (_, backwards))| {

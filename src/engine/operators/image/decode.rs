@@ -1,6 +1,8 @@
 //! Decodes JPEG and PNG files to the pixels of Pillow's `Image.open(file).convert("RGB")`: alpha, colour
-//! profiles and the EXIF orientation are ignored. The header's size is checked and charged to the budget
-//! before any pixel is decoded.
+//! profiles and the EXIF orientation are ignored.
+//!
+//! A small file can expand to a huge image. The size in its header is therefore checked and charged to the
+//! budget, the memory and work that a run may use, before any pixel is decoded.
 
 use std::{fmt::Display, io::Cursor};
 
@@ -56,14 +58,15 @@ fn jpeg(file: &[u8]) -> Result<Rgb, Reason> {
         .jpeg_set_out_colorspace(ColorSpace::RGB);
     let mut decoder = JpegDecoder::new_with_options(ZCursor::new(file), options);
 
-    // Some cameras write stray bytes between the headers. But a lenient scan would fill in the missing part
-    // of a truncated file.
+    // The headers are read leniently, because some cameras write stray bytes between them. The pixels are
+    // read strictly, because the decoder would otherwise fill in the missing part of a truncated file.
     decoder.decode_headers().map_err(damaged)?;
     decoder.set_options(options.set_strict_mode(true));
 
     let (width, height) = decoder.dimensions().unwrap_or_default();
     let coefficients = if decoder.buffers_all_coefficients() == Some(false) { 0 } else { COEFFICIENT_BYTES };
-    // A scan of a few bytes can visit every block. Compressed data never contains the marker of a scan.
+    // The work grows with the number of scans, since a scan of a few bytes can visit every block. Their
+    // markers can simply be counted, because compressed data never contains one.
     let scans = file.windows(2).filter(|pair| *pair == [0xff, 0xda]).count();
     let padded = (width + MCU_SIDE) * (height + MCU_SIDE);
     admit([height, width], padded * coefficients, padded.saturating_mul(PIXEL_WORK + scans * SCAN_WORK))?;
@@ -78,7 +81,7 @@ fn jpeg(file: &[u8]) -> Result<Rgb, Reason> {
 fn png(file: &[u8]) -> Result<Rgb, Reason> {
     let damaged = |error| damaged("PNG", error);
     let mut decoder = png::Decoder::new(Cursor::new(file));
-    // These chunks are compressed too, and could be bombs of their own.
+    // These chunks are compressed too, and could be decompression bombs.
     decoder.set_ignore_text_chunk(true);
     decoder.set_ignore_iccp_chunk(true);
     decoder.set_transformations(Transformations::EXPAND);

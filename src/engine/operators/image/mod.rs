@@ -1,5 +1,5 @@
-//! `DecodeImage`: the JPEG or PNG file of one row as normalised planes `f32 [1, 3, height, width]`, as Pillow
-//! and torchvision compute them.
+//! The operator `DecodeImage`, which turns the JPEG or PNG file of one row into normalised planes
+//! `f32 [1, 3, height, width]`, as Pillow and torchvision compute them.
 //!
 //! This internal operator lets a model take image files as its input. It decodes the file, resizes it, crops
 //! its centre, and scales each channel by a mean and a standard deviation.

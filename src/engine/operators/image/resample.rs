@@ -1,7 +1,8 @@
 //! Antialiased resizing with the results of Pillow's `Image.resize`: a horizontal and a vertical convolution
 //! with fixed-point weights, each rounded to 8 bits.
 //!
-//! Only the pixels of the crop are computed, so a long strip costs no more than a square.
+//! The caller crops the resized image, and only the pixels of that crop are computed, so a long strip costs
+//! no more than a square.
 
 use std::ops::Range;
 

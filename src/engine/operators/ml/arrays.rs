@@ -38,6 +38,7 @@ struct Branches<'g> {
 /// The value of `BRANCH_MEMBER` in `nodes_modes`.
 const MEMBER: u8 = 6;
 
+/// Parses an entry of `nodes_modes` as a comparison. Returns `None` for [`MEMBER`] and for unknown values.
 fn mode(number: u8) -> Option<Mode> {
     Some(match number {
         0 => Mode::Leq,
@@ -65,6 +66,7 @@ fn numbers(spec: &Spec<'_>, name: &str, dtype: DType) -> Result<Vec<f64>, Refusa
     }
 }
 
+/// Reads an integer list that must have `count` entries.
 fn list<'g>(spec: &Spec<'g>, name: &str, count: usize) -> Result<&'g [i64], Refusal> {
     let values = spec.ints(name)?.unwrap_or_default();
     fits(name, values.len(), count).map(|()| values)
@@ -263,6 +265,7 @@ impl Test {
     /// to the last member, whose node applies `missing_true`.
     fn find(self, members: &[f64], position: u32, nodes: &mut Vec<Node>) -> Result<(), Refusal> {
         nodes[position as usize] = match members {
+            // Nothing equals NaN, so an empty set matches no number.
             [] => self.compare(Mode::Eq, f64::NAN),
             [member] => self.compare(Mode::Eq, *member),
             members => {

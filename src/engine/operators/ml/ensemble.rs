@@ -133,7 +133,8 @@ fn weights(
     Ok(weights)
 }
 
-/// Reads the ensemble. Weights on inner nodes are ignored, as they are by ONNX Runtime.
+/// Reads the ensemble. `of` is the prefix of the weight attributes, `target` or `class`. Weights on inner
+/// nodes are ignored, as they are by ONNX Runtime.
 pub(super) fn stated(spec: &Spec<'_>, of: &str) -> Result<Stated, Refusal> {
     let mut wide = false;
     let node_ids = spec.ints("nodes_nodeids")?.unwrap_or_default();

@@ -135,6 +135,7 @@ pub(super) fn key_indices<K: Eq + Hash>(keys: impl IntoIterator<Item = K>) -> Ha
     keys.into_iter().enumerate().map(|(position, key)| (key, position)).collect()
 }
 
+/// Builds the search for keys that can be hashed as they are: strings and integers.
 fn exact<T: Element + Eq + Hash>(keys: Vec<T>) -> Find {
     let key_indices = key_indices(keys);
     Box::new(move |view| Some(T::of(view)?.iter().map(|value| key_indices.get(value).copied()).collect()))
@@ -146,6 +147,7 @@ pub(crate) fn float_key(value: f64) -> u64 {
     if value.is_nan() { f64::NAN.to_bits() } else { (value + 0.0).to_bits() }
 }
 
+/// Builds the search for float keys, which are compared by [`float_key`].
 fn by_value<T: Element + Copy + Into<f64>>(keys: Vec<T>) -> Find {
     let key = |value: T| float_key(value.into());
     let key_indices = key_indices(keys.into_iter().map(key));
@@ -180,6 +182,7 @@ pub(in crate::operators) fn lower(builder: &mut Builder, call: &Call<'_>) -> Opt
     let Table { keys, values, default } = table(call.spec).ok()?;
     let terms = call.terms(builder, 0)?;
     let indices = builder.find(&keys, &terms)?;
+    // The default follows the values, at the index that an unknown key gets.
     let table = [builder.literals(&values)?, builder.literals(&default.data)?].concat();
     call.gives([builder.take(&table, 1, &indices)?])
 }

@@ -102,6 +102,7 @@ pub(in crate::operators) fn regressor(spec: &Spec<'_>) -> Result<Kernel, Refusal
         let mut scores = Vec::new();
         let rows = rows(&similarity, args.view(0)?, |similarities| {
             let score = weighted(similarities, &coefficients) + f64::from(intercept);
+            // A one-class SVM detects outliers, and outputs only the side of the boundary that a row is on.
             scores.push(match one_class {
                 true if score > 0.0 => 1.0,
                 true => -1.0,
@@ -167,6 +168,8 @@ impl Pairs {
                 let own = self.vectors[class].clone();
                 weighted(&similarities[own.clone()], &self.coefficients[row][own])
             };
+            // The rows skip a vector's own class, so for the vectors of class `i`, class `j > i` is row
+            // `j - 1`.
             against(i, j - 1) + against(j, i) + intercept
         }));
     }

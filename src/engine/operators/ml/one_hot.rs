@@ -102,6 +102,7 @@ pub(in crate::operators) fn lower(builder: &mut Builder, call: &Call<'_>) -> Opt
 
     let mut indices = builder.find(&keys, &terms)?;
     if !call.spec.flag("zeros", true).ok()? {
+        // An unknown category has an index outside this range, on which the program bails out.
         indices = builder.truncate(&indices, 0..keys.len() as i64)?;
     }
     call.gives([builder.one_hot(&indices, keys.len())?])

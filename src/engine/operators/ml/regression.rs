@@ -192,6 +192,7 @@ pub(in crate::operators) fn regressor(spec: &Spec<'_>) -> Result<Kernel, Refusal
 
     Ok(Kernel::host(move |args| {
         let (rows, mut scores) = linear.scores(args.view(0)?)?;
+        // As in ONNX Runtime, `post_transform` is not applied to a single target.
         if targets > 1 {
             post.apply(&mut scores, targets);
         }
@@ -239,6 +240,7 @@ fn one_score(labels: Labels, linear: Linear, post: Post) -> Result<Kernel, Refus
     }))
 }
 
+/// The columnar form of [`Linear::scores`].
 fn lower_scores(builder: &mut Builder, call: &Call<'_>) -> Option<Vec<Term>> {
     let terms = call.features(builder, 0)?;
     let floats = |name| Some(wide(call.spec.floats(name).ok()?.unwrap_or_default()));

@@ -204,6 +204,7 @@ pub(in crate::operators) fn ensemble(spec: &Spec<'_>) -> Result<Kernel, Refusal>
     }))
 }
 
+/// A compiled TreeEnsembleClassifier node.
 struct Classifier {
     labels: Labels,
     trees: Trees,

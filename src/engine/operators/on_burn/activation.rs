@@ -16,7 +16,7 @@ use crate::{
     operators::{Refusal, Spec},
 };
 
-/// The operators that are one primitive.
+/// Builds the kernel of an operator that is a single primitive.
 pub(in crate::operators) fn primitive(spec: &Spec<'_>) -> Built {
     let op = match spec.op().name.as_str() {
         "Abs" => Abs,
@@ -51,7 +51,7 @@ pub(in crate::operators) fn primitive(spec: &Spec<'_>) -> Built {
     map(move |x| x.unary(op))
 }
 
-/// The activations that are composed of several primitives.
+/// Builds the kernel of an activation that is composed of several primitives.
 pub(in crate::operators) fn composed(spec: &Spec<'_>) -> Built {
     let alpha = |default| float(spec, "alpha", default);
     match spec.op().name.as_str() {

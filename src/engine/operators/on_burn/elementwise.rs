@@ -41,7 +41,8 @@ fn fold(
     Ok(result)
 }
 
-/// The operators that are one primitive.
+/// Builds the kernel of an operator that is a single primitive. Greater and GreaterOrEqual swap the operands
+/// of Less and LessOrEqual.
 pub(in crate::operators) fn binary(spec: &Spec<'_>) -> Built {
     let (op, is_swapped) = match spec.op().name.as_str() {
         "Add" | "Sum" => (Binary::Add, false),

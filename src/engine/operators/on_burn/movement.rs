@@ -43,6 +43,7 @@ pub(in crate::operators) fn concat(spec: &Spec<'_>) -> Built {
 
         let mut parts = Vec::new();
         for index in 0..operands.args.len() {
+            // Empty inputs add nothing to the result, and are left out.
             if operands.args.shape(index)?[at] > 0 {
                 parts.push(operands.get(index)?);
             }

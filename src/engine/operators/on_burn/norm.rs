@@ -46,7 +46,8 @@ fn vector(operands: &mut Operands<'_, '_, '_>, index: usize, len: usize) -> Comp
     if vector.len() == len { vector.reshape(&[len]) } else { Err(MISMATCH) }
 }
 
-/// Applies a layer that takes several passes over its input.
+/// Applies a layer that takes several passes over its input. The run's budget is charged for four passes, and
+/// for scratch space of twice the input.
 fn normalize(x: &DeviceTensor, layer: Layer<'_>, parameters: &[Option<DeviceTensor>]) -> Computed {
     budget::computed(4 * x.len())?;
     x.layer(layer, parameters, x.shape(), 2 * x.len())
@@ -62,6 +63,7 @@ pub(in crate::operators) fn batch(spec: &Spec<'_>) -> Built {
         let x = operands.get(0)?;
         let batch = x.shape().first().map_or(1, |size| *size);
         let channels = x.shape().get(1).map_or(1, |size| *size);
+        // Inputs 1 to 4 are the scale, the bias, the mean and the variance.
         let parameters = (1..5).map(|index| vector(operands, index, channels).map(Some));
         let parameters = parameters.collect::<Result<Vec<_>, _>>()?;
 

@@ -25,8 +25,8 @@ fn window(spec: &Spec<'_>) -> Result<Option<Sliding>, Refusal> {
     Ok(sliding.kernel.as_ref().is_some_and(|kernel| kernel.len() <= 2).then_some(sliding))
 }
 
-/// A property of the window as the `[height, width]` that burn's pools take. A window of one dimension is one
-/// row high.
+/// Returns a property of the window, such as its stride, as the `[height, width]` that burn's pools take. The
+/// height is 1 for a window of one dimension.
 fn pair(planes: &Planes, of: fn(&Axis) -> usize) -> [usize; 2] {
     let mut values = planes.axes.iter().rev().map(of);
     let width = values.next().unwrap_or(1);

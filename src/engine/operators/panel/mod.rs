@@ -278,6 +278,7 @@ fn add<S: Simd, T: Packed, const REGISTERS: usize>(
 fn along_rows<S: Simd, T: Packed>(simd: S, panels: &Panels<T>, rows: &[T], out: &mut [T]) {
     for (row, out) in rows.chunks_exact(panels.inner).zip(out.chunks_exact_mut(panels.columns)) {
         let values = T::registers::<S>(row);
+        // The elements from `last` on do not fill a vector, and are added as scalars.
         let last = values.len() * panels.width / REGISTERS;
         let columns = panels.weights.chunks_exact(panels.inner);
         for ((out, weights), bias) in out.iter_mut().zip(columns).zip(&panels.bias) {

@@ -20,6 +20,7 @@ use super::{
 /// The largest difference between an 8-bit value and its zero point.
 const FARTHEST: u64 = 255;
 
+/// The settings of a ConvInteger or QLinearConv node.
 struct Conv {
     sliding: Sliding,
     groups: usize,

@@ -52,7 +52,7 @@ pub(in crate::operators) fn quantized_types(spec: &Spec<'_>) -> Result<Vec<DType
     }
 }
 
-/// Whether the division by the scale is done in `f16`.
+/// Returns whether the division by the scale is done in `f16`. Refuses unsupported combinations of types.
 fn precision(spec: &Spec<'_>) -> Result<bool, Refusal> {
     let input = spec.dtype(0)?;
     let scale = spec.dtype(1)?;

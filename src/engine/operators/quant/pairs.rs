@@ -32,7 +32,7 @@ pub(super) struct Pairs {
 }
 
 impl Pairs {
-    /// Weights of zero, of a shape that is not empty. Fails if they exceed the memory budget.
+    /// Allocates zeroed weights of a non-empty shape. Fails if they exceed the memory budget.
     pub(super) fn zeros([inner, columns]: [usize; 2]) -> Result<Pairs, Reason> {
         let count = columns.div_ceil(WIDTH).saturating_mul(inner.div_ceil(2));
         budget::hold(count.saturating_mul(size_of::<Line>()))?;
@@ -149,6 +149,7 @@ trait MultiplyAdd: Copy {
     fn add(self, sums: Self::Sums, pair: Pair, line: &Line) -> Self::Sums;
 }
 
+/// The fallback in plain Rust, for CPUs without AVX2.
 #[derive(Clone, Copy)]
 struct Portable;
 

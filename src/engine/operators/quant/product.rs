@@ -78,7 +78,8 @@ impl Product {
             let zeros = if spec.has(zeros) { Some(spec.constant(zeros)?) } else { None };
             let constants = [&weights].into_iter().chain(&zeros).cloned().collect();
             spec.pack_once(constants, || {
-                // Any number of nodes may read the same weights with other zero points.
+                // Packing is charged as work, because any number of nodes may read the same weights with
+                // different zero points, and each of them packs again.
                 budget::work(weights.data.len()).ok()?;
                 let mut pairs = Pairs::zeros(weights.shape[..].try_into().ok()?).ok()?;
                 pairs.fill(&of_columns((weights.view(), zeros.as_deref().map(Tensor::view))).ok()?);

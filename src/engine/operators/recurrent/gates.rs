@@ -12,7 +12,8 @@ use pulp::{Arch, Simd};
 
 use super::super::panel::{Packed, accumulate, aligned, lanes};
 
-/// The maximum number of sums per cell: four gates, or three plus the input term of the last.
+/// The maximum number of sums per cell: the four gates of an LSTM, or the three of a GRU plus the separate
+/// input term of its last gate.
 pub(super) const SLOTS: usize = 4;
 
 /// Packed weights and biases. A vector holds adjacent cells, and all gates of those cells are consecutive, so
@@ -70,7 +71,8 @@ impl<T: Packed> Gates<T> {
         }
     }
 
-    /// The three peephole weights of each cell in direction `number`, padded to whole vectors.
+    /// Returns the three peephole weights of each LSTM cell in direction `number`, padded to whole vectors. A
+    /// peephole weight feeds the cell state into a gate.
     pub(super) fn filled(&self, peepholes: &[T], number: usize) -> Vec<T> {
         let size = self.panels * self.lanes;
         let mut filled = vec![T::zero(); 3 * size];
@@ -81,7 +83,7 @@ impl<T: Packed> Gates<T> {
         filled
     }
 
-    /// Computes the gate sums of `panels` for all rows, in `[panel, row]` order.
+    /// Computes the sums of `panels` for all rows, in `[panel, row]` order. `COUNT` is the number of gates.
     #[inline(always)]
     pub(super) fn sum<S: Simd, const COUNT: usize>(
         &self,
@@ -137,7 +139,8 @@ impl<T: Packed> Gates<T> {
         }
     }
 
-    /// Computes the `COUNT` sums of panel `number` for exactly `ROWS` rows.
+    /// Computes the `COUNT` sums of panel `number` for exactly `ROWS` rows. `CHAINS` is the number of
+    /// independent partial sums, which hide the latency of multiply-add.
     #[inline(always)]
     fn tile<'s, S: Simd, const COUNT: usize, const ROWS: usize, const CHAINS: usize>(
         &'s self,

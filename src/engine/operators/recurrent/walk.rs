@@ -209,7 +209,8 @@ impl<T: Packed> Walk<'_, T> {
         self.peepholes.as_ref().map(|weights| load::<S, T>(weights, gate * stride + at % stride))
     }
 
-    /// Applies the activation with index `number`.
+    /// Applies the activation with index `number`: 0 for a gate or an RNN's state, and 1 for a candidate
+    /// state.
     #[inline(always)]
     fn of<S: Simd>(&self, simd: S, number: usize, sums: T::Register<S>) -> T::Register<S> {
         self.functions.of::<S, T>(simd, number, sums)

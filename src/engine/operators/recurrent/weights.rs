@@ -32,7 +32,8 @@ pub(super) struct Weights<T> {
 /// The weights of one direction.
 pub(super) struct Direction<T> {
     pub(super) gates: Gates<T>,
-    /// The weights of a GRU's hidden gate, which runs in a second pass without `linear_before_reset`.
+    /// The weights of a GRU's candidate gate, if it runs in a second pass, as it does without
+    /// `linear_before_reset`.
     pub(super) candidate: Option<Gates<T>>,
 }
 
@@ -82,7 +83,8 @@ impl<T: Packed> Weights<T> {
             return Err(misfit());
         };
 
-        // The cells are padded to whole vectors.
+        // Reserve memory for the packed weights, in which the cells (the units of the hidden state) are
+        // padded to whole vectors.
         let cells = directions * gates * hidden.next_multiple_of(MAX_LANES);
         budget::hold(cells.saturating_mul(columns + hidden).saturating_mul(size_of::<T>()))?;
 

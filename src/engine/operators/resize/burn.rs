@@ -25,6 +25,7 @@ pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Built {
         Mode::Nearest(_) => !resize.coordinates.leave(),
         Mode::Mean(Filter { cubic, antialias, exclude }) => {
             use Coordinates::{AlignCorners, HalfPixel, PytorchHalfPixel};
+            // burn's cubic filter has a fixed coefficient, which is also the default in ONNX.
             let is_plain = cubic.is_none_or(|coefficient| coefficient == -0.75) && !antialias && !exclude;
             is_plain && matches!(resize.coordinates, HalfPixel | PytorchHalfPixel | AlignCorners)
         }

@@ -61,6 +61,7 @@ pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     }
 }
 
+/// Reads the attributes. Upsample, and Resize before opset 11, have only `mode`.
 fn resize(spec: &Spec<'_>) -> Result<Resize, Refusal> {
     let limits = *spec.limits();
     let axes = spec.ints("axes")?.map(<[i64]>::to_vec);

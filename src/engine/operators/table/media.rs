@@ -16,8 +16,8 @@ use crate::{
     processing::{DECODE_IMAGE, TOKENIZE},
 };
 
-/// Names a function that exists only with the feature, and stands for a refusal without it. The rows exist in
-/// every build, so that refusals and the reference know them.
+/// Expands to the given function with the feature `media`, and to a function that refuses the node without
+/// it. The rows exist in every build, so that refusals and the generated reference know them.
 macro_rules! gated {
     ($function:path) => {{
         #[cfg(feature = "media")]
@@ -77,7 +77,8 @@ pub(super) const OPERATORS: &[Operator] = &[
     media(&["MelWeightMatrix"], gated!(windows::types), gated!(windows::mel)),
 ];
 
-/// The operators of `ai.embergrid`, which a deploy adds for `[text]` and `[image]`.
+/// The operators of `ai.embergrid`, which are added to a model that is deployed with `[text]` or `[image]`
+/// settings.
 pub(super) const PREPROCESSING: &[Operator] = &[
     media(&[DECODE_IMAGE], gated!(image::types), gated!(image::kernel)),
     media(&[TOKENIZE], gated!(tokenizer::types), gated!(tokenizer::kernel)),

@@ -92,10 +92,12 @@ const fn row(names: &'static [&'static str], types: InferTypes, kernel: Compile)
 }
 
 impl Operator {
+    /// Sets the rule that compiles a node into a columnar program.
     const fn columnar(self, rule: Rule) -> Self {
         Operator { columnar: Some(Form::Rule(rule)), ..self }
     }
 
+    /// Compiles a node into a columnar program by repeating its subgraph for each iteration.
     const fn unrolled(self) -> Self {
         Operator { columnar: Some(Form::Unrolled), ..self }
     }

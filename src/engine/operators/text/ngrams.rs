@@ -225,6 +225,7 @@ enum Weighting {
     Count,
     /// IDF: the weight of each n-gram that occurs, regardless of its count.
     Once(Vec<f32>),
+    /// TFIDF: the count times the weight.
     Scaled(Vec<f32>),
 }
 

@@ -1,8 +1,8 @@
 //! The ONNX operators StringConcat, StringSplit and RegexFullMatch, which work on each element of a tensor of
 //! strings.
 //!
-//! The number of strings does not bound their size, so a kernel checks the `bytes` of its output against the
-//! limit and the budget before it builds the strings.
+//! The number of strings does not bound their size. Before a kernel builds its strings, it therefore calls
+//! [`bytes`] to check their total size against the limit and the run's memory budget.
 
 use smallvec::smallvec;
 
@@ -80,6 +80,7 @@ pub(in crate::operators) fn split(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
+/// Splits at the first `most` occurrences of `delimiter`.
 fn pieces<'t>(text: &'t str, delimiter: &str, most: usize) -> Vec<&'t str> {
     text.splitn(most.saturating_add(1), delimiter).collect()
 }

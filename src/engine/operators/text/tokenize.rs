@@ -58,6 +58,7 @@ fn tokens(spec: &Spec<'_>) -> Result<Tokens, Refusal> {
 }
 
 impl Tokens {
+    /// Splits at `separators`, in a single scan if each of them is a character class.
     fn between(separators: Vec<Longest>) -> Tokens {
         match separators.iter().map(Longest::class).collect::<Option<Vec<_>>>() {
             Some(classes) => Tokens::Runs(CharClass::between(&classes)),

@@ -14,7 +14,8 @@ use crate::{Error, budget, plan::Reason, processing::MAX_TOKENIZER_BYTES};
 const MAX_ID: usize = 1 << 22;
 /// The longest token. The library builds its tries by recursion over a token's bytes.
 const MAX_TOKEN_BYTES: usize = 1_024;
-/// The size of the pre-tokenizer and of the post-processor as JSON. Their parts multiply each other's cost.
+/// The maximum size of the pre-tokenizer and of the post-processor as JSON. Their parts multiply each other's
+/// cost.
 const MAX_STAGE_BYTES: usize = 8 << 10;
 const MAX_NORMALIZERS: usize = 64;
 /// The memory for each byte of a normalised text: its copies, spans, tokens, and the lattice of a Unigram
@@ -23,9 +24,9 @@ const BYTES_PER_BYTE: usize = 32;
 
 /// Upper bounds on the cost of a text.
 pub(super) struct Bounds {
-    /// The bytes that one byte can be normalised to.
+    /// The most bytes that one byte can be normalised to.
     growth: usize,
-    /// A model may compare this many bytes at each position.
+    /// The length of the longest token in bytes. The tokenizer may compare this many at each position.
     longest_token: usize,
     /// Whether it has a pre-tokenizer, so that the end of a text does not change the tokens of its beginning.
     pub(super) splits_words: bool,
@@ -35,7 +36,8 @@ pub(super) struct Bounds {
 pub(super) fn parse(json: &str) -> Result<Value, Reason> {
     limit("its length in bytes", json.len(), MAX_TOKENIZER_BYTES)?;
 
-    // In the parsed trees, an object takes a node of a B-tree, and any other value a few words in each copy.
+    // Estimate the memory of the parsed JSON from its punctuation: an object takes a node of a B-tree, and
+    // any other value a few words in each copy.
     let memory = |byte| match byte {
         b'{' => 1_024,
         b'[' | b',' => 256,
@@ -82,7 +84,8 @@ impl Bounds {
         let steps = normalizers(&config["normalizer"]);
         limit("the number of normalizers", steps.len(), MAX_NORMALIZERS)?;
 
-        // Metaspace replaces a space with one character.
+        // Metaspace, the step that replaces each space with a marker character, turns one byte into up to
+        // four.
         let mut growth = if config["piece_normalizer"].is_null() { 1 } else { char::MAX.len_utf8() };
         for step in steps {
             growth = growth.saturating_mul(growth_of(step)?);

@@ -23,13 +23,13 @@ use crate::{
     processing::MAX_TOKENS,
 };
 
-/// The library's tables, as a multiple of the file's size.
+/// The memory of the library's tables, as a multiple of the size of `tokenizer.json`.
 const TABLE_COPIES: usize = 4;
-/// The library's cache of 65,536 words, with the tokens of long ones.
+/// The memory of the library's cache of 65,536 words, including the tokens of long ones.
 const CACHE_BYTES: usize = 6 << 20;
-/// The buffers that the library keeps, for each byte of the longest text so far.
+/// The bytes of buffers that the library keeps, for each byte of the longest text so far.
 const BUFFER_BYTES: usize = 12;
-/// The first guess of the bytes that give one token.
+/// The bytes of text per token that are assumed at first when a long text is shortened.
 const TOKEN_BYTES: usize = 8;
 
 pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
@@ -67,11 +67,12 @@ fn max_tokens(spec: &Spec<'_>) -> Result<usize, Refusal> {
 }
 
 struct Encoder {
-    /// The library keeps a cache and buffers for each concurrent call. With the lock there is one of each,
-    /// which the model's size counts.
+    /// The library keeps a cache and buffers for each concurrent call. The lock limits it to one set, whose
+    /// memory is counted in the model's size.
     tokenizer: Mutex<Tokenizer>,
     bounds: Bounds,
     max_tokens: usize,
+    /// Text that is prepended to the first text of each row.
     prefix: String,
     max_text_bytes: usize,
 }
@@ -144,8 +145,9 @@ impl Encoder {
     /// Returns a prefix of a long text that gives the same tokens after truncation, so that the cost of
     /// tokenizing depends on `max_tokens` rather than on the length of the text.
     ///
-    /// It ends before a space, far beyond the last token that is kept. It has more tokens than the `other`
-    /// text of a pair, because the longer one gets the odd token.
+    /// The prefix ends before a space, far beyond the last token that is kept. It also has more tokens than
+    /// the `other` text of a pair: when truncation divides an odd number of tokens, the longer text gets the
+    /// extra one.
     fn shortened<'t>(&self, text: &'t str, other: &str) -> Result<&'t str, Reason> {
         let tokens =
             |text: &str| self.tokenize(text, None, &EncodeOptions::no_specials()).map(|all| all.len());

@@ -1,8 +1,9 @@
 //! Computes one page of a backtest, at the primary of its partition.
 //!
-//! A backtest runs two revisions of a binding, the baseline and the candidate, on stored rows and compares
-//! their results. The node that coordinates it asks each partition for one page after another. The rows of a
-//! page are scored in short batches on the score pool, at the low priority of jobs.
+//! A backtest runs two revisions of a binding (the definition that scores a map with a model), the baseline
+//! and the candidate, on stored rows and compares their results. The node that coordinates it asks each
+//! partition for one page after another. The rows of a page are scored in short batches on the score pool, at
+//! the low priority of jobs.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -39,7 +40,7 @@ pub(crate) struct TestPage {
     pub(crate) only: Option<RowVersion>,
 }
 
-/// The source of a row's error.
+/// The step of the backtest in which a row has failed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum FailedStep {
     /// The condition or the label, whose error ends the backtest.
@@ -55,7 +56,7 @@ pub(crate) struct Page {
     pub(crate) summary: Summary,
     /// The scores of the rows with a label.
     pub(crate) points: Vec<Point>,
-    /// One error of each source, with its row.
+    /// One error of each step, with its row.
     pub(crate) errors: BTreeMap<FailedStep, (RowVersion, Error)>,
     /// The page's last key; none if the partition has no more rows.
     pub(crate) position: Option<Key>,
@@ -123,7 +124,7 @@ impl Page {
     fn add(&mut self, models: &Models, backtest: &Backtest, rows: Vec<Record>) -> Result<()> {
         let pairing = &backtest.pairing;
         let mut cases = Vec::new();
-        // A model that this node lacks must not count as one that fails on the rows.
+        // Check the models first: one that this node lacks must not count as one that fails on the rows.
         for binding in pairing.baseline.iter().chain([&pairing.candidate]).flat_map(|side| &side.binding) {
             models.require(&binding.model.load_key)?;
         }

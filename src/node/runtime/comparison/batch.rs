@@ -1,5 +1,5 @@
 //! Runs one batch of rows through both sides of a comparison: the baseline and the candidate revision of a
-//! binding.
+//! binding, the definition that scores a map with a model.
 //!
 //! Shadows (on live writes) and backtests (on stored rows) share this code. A *case* is one row to compare.
 //! These runs do not count in the metrics of the models.
@@ -61,6 +61,7 @@ pub(super) fn compare(
     mut observe: impl FnMut(&Case, &[Result<Evaluated<'_>>; 2]),
 ) {
     let cases = &with_earlier_scores(models, pairing, cases)[..];
+    // A comparison without a baseline takes the results that were served to the rows.
     let run = |side: Option<&Contender>| -> Vec<_> {
         let Some(side) = side else { return cases.iter().map(|case| pairing.served(case)).collect() };
         let scored = cases.iter().zip(score(models, pairing, side, cases));

@@ -2,11 +2,11 @@
 //! writes.
 //!
 //! This compares a new revision of a binding (the candidate) with the one that serves (the stable revision)
-//! on real traffic. The results feed reports, and the guards that decide whether a step of the rollout
-//! passes.
+//! on real traffic. A binding is the definition that scores a map with a model. The results feed reports, and
+//! the *guards*: limits that decide whether a step of the candidate's rollout passes.
 //!
-//! Workers only count their writes and add them to a bounded backlog, under one lock per tick. The backlog is
-//! a stack, so that a shadow which cannot keep up still sees current traffic.
+//! Workers only count their writes and add them to a bounded backlog, under one lock per *tick* (batch of
+//! messages). The backlog is a stack, so that a shadow which cannot keep up still sees current traffic.
 
 use std::{collections::BTreeMap, mem, sync::Arc};
 
@@ -43,7 +43,8 @@ pub(in crate::runtime) struct Shadows {
 struct Shadow {
     binding: Arc<str>,
     revision: u32,
-    /// Compiled for the latest view, which reads the rows of all earlier ones.
+    /// Both sides, compiled for the latest view (the compiled metadata), which reads the rows of all earlier
+    /// ones.
     pairing: ArcSwap<Pairing>,
     backlog: Mutex<Backlog>,
     results: Mutex<Results>,

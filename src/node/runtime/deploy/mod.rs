@@ -1,11 +1,14 @@
 //! Model deployment: every node loads and tests the version beside the serving ones before it is added to the
 //! catalog. A deploy that fails on any node changes nothing.
 //!
-//! The coordinating node goes first, because most faults of a model show on any node. It alone adds the
-//! manifest's tokenizer, decoder and pooling to the graph. It then uploads the files to every other live
-//! node, and each loads the model and runs its golden samples, since results may differ between CPUs. A node
-//! that is down fetches the file later, when it sees the version in the catalog. A model that names a backend
-//! which some nodes may lack is deployed only while all nodes are up.
+//! The coordinating node goes first, because most faults of a model show on any node. It alone adds to the
+//! graph the tokenizer, decoder and pooling that the *manifest*, the model's description, names. It then
+//! uploads the files to every other live node, and each loads the model and runs its *golden samples* (inputs
+//! with expected outputs), since results may differ between CPUs.
+//!
+//! A node that is down fetches the file later, when it sees the version in the catalog, the cluster's
+//! replicated metadata. A model that names a backend which some nodes may lack is deployed only while all
+//! nodes are up.
 
 mod files;
 mod trial;
@@ -48,7 +51,8 @@ pub struct Package {
     pub trained_until: Option<Timestamp>,
     /// An alias that names it from now on.
     pub alias: Option<String>,
-    /// Whether the alias may move a binding that fills a vector column.
+    /// Whether the alias may move even if the model fills a vector column, although the vectors of two
+    /// versions cannot be compared.
     pub force: bool,
     /// The manifest's text.
     pub manifest: Option<String>,
@@ -84,8 +88,8 @@ pub struct Deployed {
     /// The differences from the previous version, one sentence each; then warnings about the bindings of the
     /// alias.
     pub changes: Vec<String>,
-    /// A sentence that says whether it has a drift report, if it came with reference rows or the previous
-    /// version did.
+    /// A sentence that says whether the version will have a drift report. `None` unless it or the previous
+    /// version came with reference rows.
     pub drift: Option<String>,
 }
 

@@ -75,7 +75,8 @@ pub(super) fn prepare(
     let signature = signature.map_err(place)?;
 
     reproduce(&model, manifest.as_ref(), package, options, clock)?;
-    // Rows are isolated only now, because the model's own library has computed the golden samples as batches.
+    // From here on, a model whose rows influence each other runs row by row. That must come after the golden
+    // samples, which the model's own library has computed as batches.
     isolate_rows(&mut model, &signature.inputs);
     let loaded = Loaded::new(model);
     loaded.measure(&signature.inputs, || clock.mono_us()).map_err(place)?;

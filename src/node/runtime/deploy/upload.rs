@@ -153,8 +153,8 @@ pub(super) fn answer(grid: &Grid, most_bytes: usize) {
         let node = node.upgrade();
         async move {
             let node = node?;
-            // That version shows whether the catalog has the loaded model. A model that is unloaded too early
-            // is loaded again later.
+            // Wait for the catalog version that tells whether to keep the loaded model. After a timeout it
+            // may be unloaded too early, and is then loaded again later.
             let _ = tokio::time::timeout(ADOPT_WITHIN, node.adopt(version)).await;
             node.settle(deploy_id(from, number));
             Ok(())

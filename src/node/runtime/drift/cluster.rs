@@ -1,6 +1,6 @@
-//! Builds the drift report of recent writes. Each node counts only the writes that it scores, so the node
-//! that reports asks all members for their counts, adds them up, and compares the sum with the reference
-//! data.
+//! Builds the drift report of recent writes, which shows whether a model's features and scores have shifted
+//! away from its *reference* data. Each node counts only the writes that it scores, so the node that reports
+//! asks all members for their counts, adds them up, and compares the sum with the reference.
 
 use std::time::Duration;
 

@@ -30,7 +30,8 @@ pub(in crate::runtime) async fn export(grid: Grid) {
     }
 }
 
-/// Builds a report for each monitored revision, and returns one sample for each series.
+/// Builds a report for each monitored revision of a binding (a model that is tied to a map), and returns one
+/// sample for each time series of the metrics.
 async fn measure(grid: &Grid) -> Vec<DriftSample> {
     let shared = &grid.inner.shared;
     let mut samples = Vec::new();

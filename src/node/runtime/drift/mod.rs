@@ -1,5 +1,5 @@
-//! Drift monitoring: compares a binding's features, scores and decisions with reference data, to detect that
-//! their distribution has shifted.
+//! Drift monitoring: compares the features, scores and decisions of a binding, which ties a model to a map,
+//! with reference data, to detect that their distribution has shifted.
 //!
 //! Every node samples the writes that it scores ([`monitor`]), and counts decisions and labels ([`shares`]).
 //! Reports ([`cluster`]) and [`metrics`] add up the counts of all nodes. A report can also cover [`stored`]

@@ -32,15 +32,15 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// The most rows of one monitor that are binned in a period.
 const SAMPLE_ROWS: usize = 1_000;
 
-/// A binding's id and its model's version. Revisions that agree in both have the same features and scores,
-/// and share their counts.
+/// The id of a binding, which ties a model to a map, and the model's version. Revisions of the binding that
+/// agree in both have the same features and scores, and share their counts.
 pub(super) type MonitorId = (BindingId, u32);
 
 pub(super) fn monitor_id(binding: &Compiled) -> MonitorId {
     (binding.id, binding.model.version)
 }
 
-/// A monitor for each stable revision and each candidate that has a reference.
+/// A monitor for each revision that serves or is being tried (a *candidate*), if it has reference data.
 #[derive(Default)]
 pub(in crate::runtime) struct Monitors(ArcSwap<BTreeMap<MonitorId, Monitor>>);
 
@@ -49,7 +49,7 @@ struct Monitor {
     counts: Arc<Counts>,
 }
 
-/// The part of a monitor that outlasts a cutover.
+/// The part of a monitor that is kept when the cluster's definitions change.
 #[derive(Debug)]
 struct Counts {
     /// The number of writes in this period.

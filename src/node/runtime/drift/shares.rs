@@ -1,8 +1,12 @@
 //! Counts the decisions and labels of this node's live writes, from which drift reports compute *shares*: the
 //! fractions of rows with each outcome, rule and label.
 //!
-//! Rare outcomes would be lost in a sample, so every write counts. It increments one atomic counter of its
-//! revision. Once per period, a background task moves the counters into the time windows of the binding.
+//! A *binding* scores a map's rows, and its *rules* give each write a *decision*: an outcome, such as
+//! "decline". A *label* is a fact that becomes known later, such as a chargeback.
+//!
+//! Rare outcomes would be lost in a sample, so every write counts. It increments one atomic counter of the
+//! binding's revision. Once per period, a background task moves the counters into the time windows of the
+//! binding.
 
 use std::{
     collections::BTreeMap,
@@ -51,8 +55,8 @@ struct RevisionCounters {
     windows: Arc<Mutex<ShareWindows>>,
 }
 
-/// The start of the counts in event time, which may lag the clock: the earliest among the first [`MIN_ROWS`]
-/// rows.
+/// The event time at which counting began, by which the labels of older rows are told apart. Event time may
+/// lag the clock, so this is moved back to the earliest time among the first [`MIN_ROWS`] rows.
 struct Start {
     rows: AtomicU64,
     time_ms: AtomicI64,

@@ -1,5 +1,6 @@
-//! Scans stored rows for drift: either to compare them with a binding's reference data, or to make them its
-//! new reference.
+//! Scans stored rows for *drift*, a shift in the distribution of features, scores and decisions. The rows are
+//! either compared with the reference data of a binding (which ties a model to a map), or become its new
+//! reference.
 //!
 //! A sample of the rows is scored again, because their stored scores may be those of other model versions.
 //! Their decisions count as they were served.
@@ -62,8 +63,9 @@ impl Grid {
         self.score_sample(sample, scan_guard, compare).await
     }
 
-    /// Makes stored rows the reference of a binding: of its outcomes, rules and labels, and of its present
-    /// model version. Explanations keep the version's own.
+    /// Makes stored rows the drift reference of a binding: of its outcomes, rules and labels, and of its
+    /// present model version. Explanations go on using the reference rows that were deployed with the
+    /// version.
     ///
     /// # Errors
     /// `invalid` for fewer than 1,000 rows, or if the model takes none of them; `conflict` for a candidate

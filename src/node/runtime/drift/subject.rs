@@ -1,5 +1,6 @@
-//! The subject of a drift report, which is one revision of a binding with its reference data, and the
-//! assembly of the report.
+//! The subject of a drift report, and the assembly of the report. The subject is one revision of a binding
+//! (which scores a map with a model, and decides by rules) with its reference data: either the *stable*
+//! revision, which serves, or the *candidate*, which is tried beside it.
 //!
 //! A report has two parts, either of which may be absent. *Variables* are the features and scores of the
 //! model, which are compared with the histograms of a *baseline*. *Shares* are the fractions of rows with
@@ -103,7 +104,8 @@ impl DriftSubject {
         self.binding.as_ref().map(|binding| format!("{}@{}", binding.model.name, binding.model.version))
     }
 
-    /// Whether its report has outcomes, rules or labels. Those of a canary count with the stable revision's.
+    /// Whether its report has outcomes, rules or labels. Those of the rows that a candidate serves count with
+    /// the stable revision's.
     pub(super) fn has_shares(&self) -> bool {
         !self.is_candidate && !self.shares.is_empty()
     }

@@ -50,7 +50,8 @@ pub(super) enum Message {
     Accounts(oneshot::Sender<Vec<Account>>),
     /// Requests the writes to a map from a time on, in the partitions that this worker leads.
     RecentWrites(MapId, Timestamp, oneshot::Sender<Vec<RecentWrites>>),
-    /// Asks whether all copies of this worker have applied a purge.
+    /// Asks whether all replicas of this worker have applied a purge, which deletes what is left of erased
+    /// data.
     HasPurged(CatalogVersion, oneshot::Sender<Vec<bool>>),
     /// The fsync that this worker requested has finished.
     Synced,
@@ -66,7 +67,7 @@ impl From<Input> for Message {
     }
 }
 
-/// Identifies the row that a score belongs to.
+/// Identifies the row that a score belongs to: its partition, and the ticket of its score request.
 type Row = (PartitionId, Ticket);
 /// A row in a batch, with its copy if it is sampled for drift.
 type Tag = (Row, Option<Arc<Drawn>>);
@@ -81,6 +82,7 @@ pub(super) struct Driver {
     journal: Option<Journal>,
     /// Whether this worker has requested an fsync that has not finished yet.
     awaits_sync: bool,
+    /// Charges the worker's idempotency keys to the node's memory budget.
     keys: KeyMemory,
     /// The catalog version last published in this worker's status.
     adopted: CatalogVersion,
@@ -89,10 +91,11 @@ pub(super) struct Driver {
     invocations: Invocations,
     /// Rows that could not be added to a batch. Their errors have yet to be passed to the partitions.
     unscorable: Vec<(Row, Error)>,
+    /// Replies for clients.
     deliveries: Deliveries,
     /// Requests to forward to a primary on another node.
     forwards: Vec<Forward>,
-    /// Writes for the shadows.
+    /// Writes for the *shadows*, which try a new model on live traffic without serving its scores.
     served: Vec<Served>,
     /// Deliveries for subscribers.
     events: Vec<(SubscriberId, fan_in::Input)>,
@@ -136,13 +139,13 @@ impl Driver {
             self.perform_all(shared, now);
         }
 
-        // The worker's own partitions exchange their messages first, so that the writes which get their
-        // context from them are scored in this tick.
+        // The worker's own partitions exchange their messages first, so that writes which wait for values
+        // from one of them (their *context*) are scored in this tick.
         self.worker.exchange(now, &mut self.effects);
         self.perform_all(shared, now);
         self.run_batches(shared, now);
 
-        // Logging may hand the worker receipts, after which it may have more to do.
+        // Logging may tell the worker that entries are on disk, after which it may have more to do.
         while self
             .journal
             .as_mut()
@@ -156,6 +159,7 @@ impl Driver {
         self.end_tick(shared, now);
     }
 
+    /// Hands the journal's tasks to the disk threads, and requests an fsync if entries wait for one.
     fn wake_disk_threads(&mut self, shared: &Shared) {
         let (Some(journal), Some(handle)) = (&mut self.journal, &shared.storage) else { return };
         for task in journal.take_tasks() {
@@ -316,7 +320,8 @@ impl Driver {
             let _ = shared.forwards.send(std::mem::take(&mut self.forwards));
         }
 
-        // The flush may have appended deliveries, which the next tick writes to the log.
+        // The flush may have appended entries, which the next tick writes to the log. The worker then reports
+        // a deadline of 0.
         let deadline_us = self.worker.next_deadline();
         let has_writes = self.journal.is_some() && deadline_us == 0;
         // If the flush has given up a handover of a primary, the writes that were waiting for it have now

@@ -1,7 +1,8 @@
 //! Batches the score requests of one worker.
 //!
-//! Requests wait in a queue for each binding, and leave it in short batches, a few at a time. So bindings
-//! share the score pool fairly, and a request that is cancelled while it waits does not run.
+//! Requests wait in a queue for each binding, which ties a model to a map, and leave it in short batches, a
+//! few at a time. So bindings share the score pool fairly, and a request that is cancelled while it waits
+//! does not run.
 //!
 //! A batch that is expected to be cheap runs inline, on the worker's thread. Any other goes to the score
 //! pool, and its results come back to the worker as a message.
@@ -86,7 +87,7 @@ impl ScoreQueue {
         Arc::ptr_eq(&self.binding, binding) && self.is_awaited == is_awaited
     }
 
-    /// The number of rows of a full batch.
+    /// The number of rows of a full batch. A model that preprocesses texts or images gets one row at a time.
     fn batch_rows(&self) -> usize {
         if self.model.model.preprocesses() {
             return 1;
@@ -140,7 +141,8 @@ impl Driver {
             let (batch, since_us) = self.take_batch(shared, at);
             let expected_us = self.score_queues[at].expected_us(batch.rows());
 
-            // The writer chooses the cost of a text or an image, so no estimate makes it safe to run here.
+            // The cost of a text or an image depends on what the client has written, so no estimate makes it
+            // safe to run inline.
             let may_take_long = expected_us > shared.inline_us || batch.model().model.preprocesses();
             if batch.rows() > 0 && may_take_long {
                 self.run_on_pool(shared, at, batch, (since_us, expected_us));

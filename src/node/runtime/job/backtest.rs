@@ -1,4 +1,5 @@
-//! Coordinates a backtest, a job that compares two revisions of a binding on stored rows.
+//! Coordinates a backtest, a job that compares two revisions of a binding (a model that is tied to a map) on
+//! stored rows.
 //!
 //! The primary of the job's *home* partition asks all partitions for their results page by page, and adds
 //! them up. It stores the final report in the catalog. Errors are left out of it, because they may quote
@@ -30,17 +31,19 @@ use crate::runtime::{
 const NOT_KEPT: &str = "the error is not kept, and its row or the binding has changed, or the map has had an \
     erasure: run the backtest again";
 
-/// The result in the catalog. An error may quote its row, so only the row's place is kept, and a reader tests
-/// it again.
+/// The result in the catalog. An error may quote its row, so only the row's partition and version are kept.
+/// The row is tested again whenever the report is read.
 #[derive(Serialize, Deserialize)]
 struct Stored {
     report: Result<Comparison>,
     failed_rows: BTreeMap<FailedStep, (PartitionId, RowVersion)>,
 }
 
-/// Returns the report of the home partition, which comes last and ends the job.
+/// Tests all partitions. Returns the progress report of the home partition, which carries the result and ends
+/// the job.
 pub(super) async fn run(grid: &Grid, pass: &Pass, home: PartitionId, sums: &BacktestSums) -> Result<JobPart> {
     let backtest = compile_backtest(&grid.catalog(), &pass.job);
+    // The sample of scores may take a quarter of the pass's memory budget.
     let sum = sums.open(pass.job.id, MAX_SAMPLE_ROWS.min(pass.budget / 4 / size_of::<Point>()));
 
     // Two batches for each core keep the score pools busy.
@@ -54,6 +57,8 @@ pub(super) async fn run(grid: &Grid, pass: &Pass, home: PartitionId, sums: &Back
     let Sum { summary, sample, failed_rows, .. } = sum.lock().clone();
     let report = move || storable(tested.and(backtest)?.report(&summary, sample)?);
     match try_blocking("failed to compute the report", report).await {
+        // These three classes of errors end the job, and are stored as its result. Any other is left to the
+        // caller.
         Err(error) if !matches!(error.class, Class::Invalid | Class::NotFound | Class::Conflict) => {
             Err(error)
         }
@@ -101,6 +106,7 @@ async fn test(
     Err(Error::unavailable("the backtest has moved to another node"))
 }
 
+/// The progress report of a partition, with the number of its rows that were tested.
 fn part(partition: PartitionId, sum: &Sum) -> JobPart {
     let mut part = JobPart::new(partition);
     part.tally.done = sum.position(partition).rows;

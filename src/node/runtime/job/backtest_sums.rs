@@ -1,6 +1,6 @@
 //! The partial results of the backtests that this node adds up. A backtest compares two revisions of a
-//! binding on stored rows, page by page. Its sum outlives the task that runs it, so a paused backtest keeps
-//! its position.
+//! binding (a model that is tied to a map) on stored rows, page by page. Its sum outlives the task that runs
+//! it, so a paused backtest keeps its position.
 //!
 //! The sums are soft state, because a sample of scores is too large for the catalog. Without its sum, a
 //! backtest starts over.
@@ -75,8 +75,8 @@ impl Sum {
         self.positions.get(&partition).cloned().unwrap_or_default()
     }
 
-    /// Adds the page that follows `from`. Idempotent, because the last poll of a stopped pass may overlap the
-    /// next pass.
+    /// Adds the page that follows `from`, unless it was added already: the task of a paused backtest may
+    /// still deliver a page while its successor runs.
     pub(super) fn add(&mut self, partition: PartitionId, from: &Position, page: Page) {
         if self.position(partition) == *from {
             let rows = from.rows + page.rows;

@@ -44,6 +44,7 @@ const REPORT_EVERY: Duration = Duration::from_secs(1);
 
 /// Runs jobs until the node shuts down.
 pub(in crate::runtime) async fn run(grid: Grid) {
+    // Each permit stands for an equal share of the memory budget of jobs.
     let shares = Semaphore::new(slots(&grid));
     // For a job whose sweep has just failed, the time since which its passes have been interrupted.
     let mut failing = BTreeMap::new();
@@ -56,6 +57,7 @@ pub(in crate::runtime) async fn run(grid: Grid) {
         let catalog = catalogs.borrow_and_update().clone();
         sums.drop_ended(&catalog);
         for job in catalog.jobs().filter(|job| job.state == JobState::Running) {
+            // A backfill waits until a source connector has read its table into the map.
             if catalog.awaited_source(job).is_some() {
                 continue;
             }
@@ -98,8 +100,8 @@ fn slots(grid: &Grid) -> usize {
     grid.inner.shared.pool.threads() + 1
 }
 
-/// Makes one pass over each of the open partitions, while the job's round is running. Takes and returns the
-/// time since which all of its passes have been interrupted.
+/// Makes one pass over each of the open partitions, until the job stops or begins a new *round*, in which its
+/// partitions start over. Takes and returns the time since which all of its passes have been interrupted.
 async fn sweep(
     host: Arc<NodeHost>,
     open: Vec<PartitionId>,
@@ -152,7 +154,8 @@ async fn run_pass(host: &Arc<NodeHost>, partitions: Vec<PartitionId>, shares: &S
     let taken = if job.stage.spans_node() { slots(grid) } else { 1 };
     let _permit = if job.stage.holds_events() { shares.acquire_many(taken as u32).await.ok() } else { None };
 
-    // The catalog shows a stage before the partitions have cut over to the definition that has begun it.
+    // The catalog shows a stage before the partitions have switched to the definition that has begun it, so
+    // wait for them.
     grid.adopt(grid.catalog().version).await?;
 
     let left = grid.memory().get(&grid.me()).and_then(|own| Some(own.limit?.saturating_sub(own.used)));

@@ -23,7 +23,8 @@ use crate::{
 /// The time for which the scoring of a batch may occupy a thread, in microseconds.
 const BATCH_US: u64 = 100_000;
 
-/// Serves the passes of one round of a job.
+/// Gives one round of a job access to this node. A job begins a new round whenever its partitions start over,
+/// as for its next stage.
 pub(super) struct NodeHost {
     pub(super) grid: Grid,
     pub(super) job: Arc<Job>,
@@ -45,6 +46,7 @@ impl NodeHost {
             && let Err(error) = self.grid.inner.control.propose(command).await
         {
             tracing::warn!(%job, %error, "failed to report the progress of a job");
+            // There is no point in repeating the report if the job is gone.
             return self.grid.catalog().job(job).is_err();
         }
 

@@ -1,5 +1,5 @@
-//! The calls of jobs to the primaries of other partitions: barriers, events, the rows of static lookups, and
-//! the pages of backtests.
+//! The calls of jobs to the primaries of other partitions: for *barriers* (conditions that a job waits for),
+//! stored events, the rows from which *lookups* copy columns, and the pages of backtests.
 //!
 //! Each kind of call implements [`JobCall`]. [`ask`] runs it directly if this node leads the partition, and
 //! sends it over the network otherwise.
@@ -27,7 +27,7 @@ const ANSWER_BYTES: usize = 1 << 20;
 /// Shorter rows are sent whole, which saves a copy.
 const SHORT_ROW_BYTES: usize = 1 << 10;
 
-/// A call of a job, which its own node answers without the network.
+/// A call of a job to the primary of a partition. If that is on the same node, it bypasses the network.
 pub(in crate::runtime) trait JobCall:
     Serialize + DeserializeOwned + Send + Sync + 'static
 {

@@ -9,7 +9,8 @@ use serde_json::Value;
 
 /// The memory of a map without rows, in one partition.
 const TABLE_BYTES: usize = 700;
-/// The copies of what is not compiled: in the catalog, and in the log and the snapshot of the control group.
+/// The number of copies of the bindings' earlier revisions, which are not compiled: in the catalog, and in
+/// the Raft log and snapshot.
 const STORED_COPIES: usize = 3;
 
 /// An estimate of the memory of all definitions on one node, in bytes. It takes time in proportion to them.

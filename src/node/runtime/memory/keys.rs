@@ -43,6 +43,8 @@ impl KeyMemory {
 
     /// The limit for the next tick, if it differs from the last one.
     pub(in crate::runtime) fn new_limit(&mut self, budget: &Budget) -> Option<KeyLimit> {
+        // While the keys are unchanged and nothing is restricted, the budget need not be asked. A restriction
+        // is checked on every tick, so that it can be lifted.
         if !std::mem::take(&mut self.has_changed) && self.limit == KeyLimit::default() {
             return None;
         }

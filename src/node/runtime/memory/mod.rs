@@ -94,7 +94,8 @@ fn reconcile(shared: &Shared, rows: u64, used: u64) -> BytesByOwner {
     owners
 }
 
-/// The bytes of the rows of caches, in the partitions that this node leads.
+/// The bytes of the rows of *caches*, the maps that evict rows when memory is full, in the partitions that
+/// this node leads.
 fn cached_bytes(shared: &Shared) -> u64 {
     let of_map =
         |map| shared.readers.iter().filter_map(move |reader| reader.load().as_ref()?.bytes(map).ok());

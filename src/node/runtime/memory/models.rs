@@ -21,7 +21,7 @@ const MIN_SMALL_BYTES: usize = 4 << 20;
 const LOADED_COPIES: usize = 2;
 /// The assumed memory of a load, as a multiple of its file.
 const FILE_COPIES: u64 = 4;
-/// Deploys may exceed the limit by 1/16, because a node with a cache is always full.
+/// Deploys may exceed the limit by 1/16, because a node with a map that evicts rows is always full.
 const DEPLOY_PART: u64 = 16;
 
 /// The engine's limits on a node where `threads` threads run models.

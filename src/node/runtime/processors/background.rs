@@ -130,6 +130,7 @@ impl Grid {
         })
     }
 
+    /// Computes a score that the module has asked for, if its caller may use that model.
     async fn score_for(&self, invocation: &Invocation, request: ScoreRequest) -> Result<ScoreValue> {
         let catalog = self.catalog();
         check_grant(&catalog, invocation.user, &request.model)?;

@@ -51,8 +51,8 @@ pub(super) struct InstancePool {
     idle: Mutex<Vec<Box<Instance>>>,
     slots: Arc<Semaphore>,
     idle_sweeps: AtomicU32,
-    /// A pool gets half of the processors' share at most, so that a faulty module leaves memory for the
-    /// others.
+    /// The pool's account in the memory budget. It gets half of the processors' share at most, so that a
+    /// faulty module leaves memory for the others.
     pub(super) tenant: Tenant,
 }
 
@@ -64,6 +64,7 @@ pub(super) struct Slot {
 
 impl InstancePools {
     pub(super) fn new(budget: Budget) -> Self {
+        // The instances of one pool must fit into half of the memory for processors.
         let slots = cores().max(MIN_SLOTS).min(budget.ceiling(MemoryOwner::Processors) / 2 / SLOT_BYTES);
         InstancePools { pools: RwLock::default(), slots, budget }
     }

@@ -57,8 +57,8 @@ impl Processors {
         Ok((Processors { modules: RwLock::default(), instances, threads, unfinished }, queue))
     }
 
-    /// Begins a call on the worker's thread. Without a result, it goes on in the background, which posts the
-    /// result.
+    /// Begins a call on the worker's thread. Returns `None` if the call goes on in the background, which then
+    /// posts the result to the worker.
     pub(super) fn begin(
         &self,
         partition: PartitionId,

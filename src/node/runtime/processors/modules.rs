@@ -1,4 +1,4 @@
-//! Deploys, loads and deletes the WebAssembly modules of entry processors.
+//! Deploys, loads and deletes the WebAssembly modules of entry processors, which read and change one row.
 //!
 //! The catalog names a module by the digest of its file. Each node compiles the modules of a new catalog
 //! before it switches to it. A module that cannot be loaded is kept as an error, which its calls get until a

@@ -73,7 +73,7 @@ pub(in crate::runtime) fn answer(grid: &Grid, net: &Net) {
     });
 }
 
-/// Checks the size of a call, and returns the grid.
+/// Checks the size of a call that has arrived from another node, and returns the grid that handles it.
 fn reached(node: &WeakGrid, sessions: &[SessionId]) -> Result<Grid> {
     if sessions.len() > MAX_SESSIONS_PER_CALL {
         return Err(Error::invalid(format!(

@@ -1,5 +1,5 @@
 //! The state of client sessions on one node: which have streams here, which have ended, and which nodes must
-//! still be told so.
+//! still be told so. A session numbers a client's writes, so that a retry gets the cached response.
 //!
 //! A session without a stream for too long is *abandoned*. Its client may have resumed it elsewhere, so a
 //! node asks the others before it ends it. Meanwhile the session is *in question* at those nodes, and cannot

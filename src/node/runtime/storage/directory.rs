@@ -7,6 +7,7 @@ use embergrid_control::private;
 use embergrid_core::storage::{Disk, File, Space};
 use parking_lot::Mutex;
 
+/// The maximum number of cached file handles.
 const MAX_OPEN: usize = 48;
 
 /// A [`Disk`] backed by a directory of the file system. Errors include the file name.

@@ -19,8 +19,9 @@ use crate::runtime::{Clock, Options, start::cores};
 
 /// The subdirectory of the data directory that holds the rows.
 const ROWS: &str = "rows";
+/// The file with the id of the machine's current boot. If that has changed, unsynced writes may be lost.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
-/// The size of a segment, if the disk can hold [`MIN_SEGMENTS`] of them.
+/// The size of a segment, which is one file of the log, if the disk can hold [`MIN_SEGMENTS`] of them.
 const SEGMENT_BYTES: u64 = 32 << 20;
 const MIN_SEGMENTS: u64 = 32;
 /// The maximum number of recovery threads. Each reads the whole log.
@@ -89,6 +90,7 @@ pub(in crate::runtime) fn recover(
 
     let recovered = Recovered { recovery, on_disk };
     recovered.warn();
+    // A node that already has a cluster id has run before, so it should have found its files.
     if cluster != 0 && recovered.inventory().is_none() {
         tracing::warn!("the directory `{}` is new or was emptied. {AFTER_DAMAGE}", path.display());
     }

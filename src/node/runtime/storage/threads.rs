@@ -1,5 +1,5 @@
 //! The threads for disk I/O, so that workers never block on it. One syncs the log, one writes snapshots, one
-//! reads older entries, and one seals and deletes segments.
+//! reads older entries, and one seals and deletes segments, the files of the log.
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -109,6 +109,7 @@ impl StorageHandle {
                 continue;
             }
 
+            // The thread may sleep for `PAUSE` before it notices that a sync is due.
             due_us = shared.clock.mono_us() + SYNC_EVERY_US - PAUSE.as_micros() as u64;
             self.syncing_since_us.store(shared.clock.mono_us(), Ordering::Relaxed);
             let is_synced = self.storage.sync();

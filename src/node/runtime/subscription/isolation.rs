@@ -1,8 +1,8 @@
 //! Detects that this node is cut off from partitions that other nodes may still read.
 //!
-//! Such a node sends its clients' subscriptions to another node. A partition whose primary the cluster has
-//! marked as down is another matter: no node can read it, so subscriptions report it and go on. Sinks always
-//! do that, because they cannot move.
+//! Such a node ends its clients' subscriptions, so that they resume at another node. A partition whose
+//! primary the cluster has marked as down is another matter: no node can read it, so subscriptions report it
+//! and go on. Sinks (connectors that export a map's changes) always go on, because they cannot move.
 
 use embergrid_types::{Error, Result};
 use parking_lot::Mutex;

@@ -135,8 +135,8 @@ impl Subscription {
         subscription
     }
 
-    /// Waits until the subscription is certain to cover every later write. With snapshot rows or a token, it
-    /// is from the start.
+    /// Waits until the subscription is certain to cover every later write. One that starts with a snapshot or
+    /// from a token does so at once.
     ///
     /// # Errors
     /// As for [`next`](Self::next).
@@ -180,8 +180,8 @@ impl Subscription {
     }
 
     /// The token that resumes after the last notice; `None` until the snapshot is complete. It encodes and
-    /// signs the positions of all partitions, so call this only when the token is needed. No bookmark repeats
-    /// a token that this has returned.
+    /// signs the positions of all partitions, so call this only when the token is needed. A token that this
+    /// has returned is not repeated by a *bookmark*, the notice that only advances the position.
     pub fn token(&mut self) -> Option<String> {
         if !self.fan_in.has_token() {
             return None;

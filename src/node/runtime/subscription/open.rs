@@ -12,12 +12,14 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{IN_SNAPSHOT, Subscription, remote::FeedSpec};
 use crate::runtime::Grid;
 
-/// The window for the snapshots of a subscription that is opened while the queues of the subscribers are more
-/// than half full.
+/// The flow control window of each partition's snapshot, in credits, for a subscription that is opened while
+/// the queues of the subscribers are more than half full.
 const CROWDED_SNAPSHOT_CREDITS: u32 = 2;
 
 impl Grid {
-    /// Opens a continuous query over the rows of a map that satisfy `condition`, for some kinds of events.
+    /// Opens a continuous query over the rows of a map that satisfy `condition`, for some kinds of events. It
+    /// resumes at the token `from`. Without one, it begins with the existing rows if `snapshot` is set, and
+    /// at the present otherwise.
     pub fn subscribe(
         &self,
         map: &str,
@@ -73,7 +75,8 @@ impl Grid {
         Subscription::open(self, filter, spec, start)
     }
 
-    /// Validates a resume token, and returns the start position of every partition.
+    /// Validates a resume token, and returns the start position of every partition. `filter` is the hash of
+    /// the condition that the token must have; `None` accepts any.
     fn resume(&self, text: &str, map: &Map, filter: Option<u64>) -> Result<Vec<Start>> {
         let token = Token::decode(text, &self.inner.shared.token_key)?;
 

@@ -20,7 +20,8 @@ use embergrid_types::{Error, PartitionId, Position, Result};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
-/// The inputs that one subscriber has yet to take. The credits that it has granted bound their rows.
+/// The inputs that one subscriber has yet to take. Flow control bounds their rows: partitions send only as
+/// much as the subscriber has granted in *credits*.
 #[derive(Debug)]
 pub(super) struct Queue {
     waiting: Mutex<Waiting>,

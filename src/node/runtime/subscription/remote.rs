@@ -1,4 +1,5 @@
-//! The calls by which nodes read each other's feeds.
+//! The calls by which nodes read each other's *feeds*, the changes of their partitions. A *part* is one
+//! partition of a subscription, and *credits* are its flow control.
 //!
 //! All subscriptions of one node share a *session* with each other node. The session has at most one
 //! [`Change`] and one [`Poll`] in flight, however many subscriptions there are, so they cannot use up the

@@ -2,7 +2,7 @@
 //!
 //! One task per node runs a *session*: it sends the subscriptions' commands in batches, and long-polls for
 //! their deliveries. If a call fails, the session ends, and its subscriptions are told to open their parts
-//! again.
+//! (one for each partition) again.
 
 use std::{
     collections::BTreeSet,

@@ -48,7 +48,8 @@ struct RemoteSubscriber {
     queue: Arc<Queue>,
 }
 
-/// Handles a [`Change`]: opens parts, grants credits and closes subscribers. Returns the refusals.
+/// Handles a [`Change`]: opens the feeds of partitions, grants credits (for flow control) and closes
+/// subscribers. Returns the refusals.
 pub(super) fn change(grid: &Grid, from: NodeId, change: Change) -> Result<Inputs> {
     let shared = &grid.inner.shared;
     let mut sessions = shared.subscribers.sessions.lock();

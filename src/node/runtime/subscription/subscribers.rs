@@ -53,8 +53,8 @@ impl Subscribers {
         (id, queue)
     }
 
-    /// Allocates a number for a subscriber or a session. The numbers include the incarnation, so they also
-    /// ascend across restarts.
+    /// Allocates a number for a subscriber or a session. The high 32 bits are the node's incarnation, which
+    /// rises with every start, so the numbers also ascend across restarts.
     pub(super) fn unique_number(&self) -> u64 {
         self.next.fetch_add(1, Ordering::Relaxed)
     }

@@ -87,10 +87,12 @@ pub(super) fn decode(
     let decode = |Object(request): Object<Request<'_>>| {
         Ok((inputs(Inputs::new(model, memory), &request.inputs.0, binary)?, form(model, request)?))
     };
+    // This also accepts bare `NaN` and `Infinity`, which are not JSON.
     with_bare_words(json, |json| serde_json::from_slice(json).map(decode))
         .map_err(|error| Error::invalid(format!("the body is not an inference request: {error}")))?
 }
 
+/// Decodes each input tensor, from its JSON `data` or from the next bytes of `binary`.
 fn inputs(mut inputs: Inputs<'_>, given: &[Object<Input<'_>>], mut binary: &[u8]) -> Result<Vec<Tensor>> {
     let short = || Error::invalid("the body ends before its `binary_data_size`");
     for Object(Input { name, datatype, shape: List(shape), parameters, data }) in given {

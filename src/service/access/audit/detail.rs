@@ -3,6 +3,9 @@
 //! A request names a model or a processor by a reference whose meaning can change, such as an alias. These
 //! functions look up the exact version and digest in the catalog, so that the log shows which code has run.
 //! SQL is recorded without its literals, which may be values of rows.
+//!
+//! A *binding* ties a model to a map, and each of its definitions is a numbered *revision*. A *processor* is
+//! a WebAssembly module that changes a row. An *apply* creates or changes such resources.
 
 use embergrid_api::resource::{
     Applied, Json, Spec, binding::BindingSpec, model::ModelSpec, processor::ProcessorSpec, sink::SinkSpec,

@@ -54,7 +54,7 @@ impl RotatingFile {
     }
 }
 
-/// The path of the file after so many rotations.
+/// The path of the file after `number` rotations, such as `audit.log.1`.
 pub(super) fn rotated(path: &Path, number: u32) -> PathBuf {
     let mut path = OsString::from(path);
     path.push(format!(".{number}"));

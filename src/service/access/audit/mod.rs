@@ -49,7 +49,7 @@ impl Audit {
                 .hint("set `node.audit_file` to another file")
         })?;
 
-        // Create the series now: an alert on its increase needs an initial value.
+        // Create the metric at 0 now, because an alert on its increase needs an initial value.
         grid.metrics().lost_audit_lines().add(0);
 
         let log = Log {
@@ -99,6 +99,7 @@ impl Audit {
     /// Records an administrative action, and waits until it is written.
     pub(crate) async fn note(&self, record: Record) {
         if let Audit(Some(log)) = self {
+            // The record stands for one event.
             log.clone().write(vec![(record, 1)]).await;
         }
     }

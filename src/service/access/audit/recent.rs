@@ -30,7 +30,7 @@ const DEFAULT_LINES: usize = 100;
 /// The most bytes that a node reads for one request. No line is longer.
 const MAX_BYTES: u64 = 1 << 20;
 
-/// Asks a node for so many of its newest lines.
+/// Asks a node for this many of its newest lines.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 struct GetLines(usize);
 
@@ -87,7 +87,7 @@ fn newest_lines(path: &Path, limit: usize) -> Result<Vec<AuditLine>> {
     Ok(lines)
 }
 
-/// Answers other nodes from now on.
+/// Registers the handler that sends this node's newest lines to other nodes.
 pub(crate) fn serve(path: Option<PathBuf>, net: &Net) {
     net.answer(move |_, GetLines(limit)| read(path.clone(), limit.min(MAX_LINES)));
 }

@@ -9,8 +9,8 @@ use std::net::IpAddr;
 use embergrid_types::{Error, Timestamp};
 use serde_json::json;
 
-/// The maximum length of a text, in characters: more than a statement, a job or a list of grants may have. It
-/// bounds invalid names.
+/// The maximum length of a text, in characters. It is more than a valid statement, job or list of grants may
+/// have, so only invalid input is cut.
 const MAX_CHARS: usize = 64 << 10;
 const DONE: &str = "done";
 
@@ -89,8 +89,9 @@ impl Record {
         self.on.iter().chain(&self.detail).map(String::len).sum()
     }
 
-    /// The key of its rate limit: the user, the outcome, and the call of a success. It has no text that a
-    /// client chooses.
+    /// The key of this record's rate limit: the user, the outcome and, for a success, the call. It has no
+    /// text that a client chooses. The word `others` stands for what is left out, and appears in the overflow
+    /// line.
     pub(super) fn bucket(&self) -> Self {
         let (call, detail) = match self.outcome {
             DONE => (self.call, Some("others".to_owned())),

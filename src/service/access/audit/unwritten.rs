@@ -9,12 +9,12 @@ use std::collections::BTreeMap;
 
 use super::Record;
 
-/// The size of a bucket, in lines. Each tick refills it by one.
+/// The size of a bucket, in tokens. A short line takes one, and each tick (one second) refills one.
 const BURST: usize = 100;
-/// A line takes one more token for each so many bytes of its texts.
+/// A line takes one more token for every `TOKEN_BYTES` bytes of its texts.
 const TOKEN_BYTES: usize = 256;
 
-/// A poll is recorded once in so many ticks.
+/// A poll, which is a call that clients repeat all the time, is recorded once in this many ticks.
 const POLL_TICKS: u32 = 60;
 
 /// The events since the last write.
@@ -51,7 +51,8 @@ impl Unwritten {
     pub(super) fn add_poll(&mut self, record: Record) {
         if !self.polls.contains_key(&record) {
             self.add(record.clone());
-            // The rate limit bounds the polls too.
+            // A poll that the rate limit has sent to the overflow record is not remembered, which bounds
+            // `polls`.
             if self.counts.contains_key(&record) {
                 self.polls.insert(record, POLL_TICKS);
             }

@@ -44,7 +44,7 @@ pub(super) struct Endpoints {
 pub(super) struct Fetched {
     /// The number of fetches that have ended.
     round: u64,
-    /// None before the first success, and for an issuer at which nobody logs in.
+    /// `None` before the first success, and if the discovery document lacks the URLs for a login.
     pub(super) endpoints: Option<Endpoints>,
     pub(super) keys: Arc<[Key]>,
     /// The error of the last fetch.
@@ -65,6 +65,7 @@ pub(super) struct Client {
     http: OnceCell<Http>,
     /// The number of fetches that have begun.
     begun: AtomicU64,
+    /// Wakes the task for an early fetch.
     demand: Notify,
 }
 
@@ -76,7 +77,7 @@ impl Issuer {
         Issuer { _task: JoinSet::from_iter([client.clone().keep_fetching(sender, changed)]), client, fetched }
     }
 
-    /// Whether it reaches the provider as this spec says.
+    /// Whether this client was started for the issuer and the CA of `spec`, and so can stay in use.
     pub(super) fn serves(&self, spec: &ProviderSpec) -> bool {
         (&self.client.issuer, &self.client.ca) == (&spec.issuer, &spec.ca)
     }

@@ -1,4 +1,5 @@
-//! Logins by OpenID Connect.
+//! Logins by OpenID Connect: a client presents the token of an external identity provider, and gets the
+//! permissions that the cluster gives to the user's groups.
 //!
 //! A token is verified at its first request, and its login is cached until the token expires. A login ends
 //! earlier if its user's groups or its provider change, or if its key is withdrawn.
@@ -135,6 +136,8 @@ impl Providers {
         self.cache(digest, CachedLogin { login, token, spec, checked: CatalogVersion::default() })
     }
 
+    /// Checks a token against the provider that it names as its issuer, and returns it with that provider's
+    /// spec.
     async fn verify(&self, text: &str) -> Result<(Verified, Arc<ProviderSpec>)> {
         let token = Unverified::parse(text)?;
         let catalog = self.grid.catalog();
@@ -171,7 +174,8 @@ impl Providers {
             logins.retain(|_, cached| Arc::strong_count(&cached.login) > 1);
         }
 
-        // A valid login of a concurrent request stays, or its streams could no longer be ended.
+        // A concurrent request may have cached a login for this token. If that is valid it must stay, or its
+        // streams could no longer be ended.
         if logins.get_mut(&digest).is_some_and(|present| !present.review(&catalog, now)) {
             logins.remove(&digest);
         }
@@ -230,7 +234,8 @@ impl Providers {
     }
 }
 
-/// The error for a client, which has not been identified and so is told no details.
+/// The error for a provider that cannot be reached. It has no details, because the client is not identified
+/// yet.
 fn unreachable(provider: &str) -> Error {
     Error::unavailable(format!("the node cannot reach the provider `{provider}`"))
         .hint("try again later; `embergrid get provider` has the cause, and local tokens still work")
@@ -248,8 +253,8 @@ impl Service {
         }
     }
 
-    /// Adds a warning to each new or changed provider whose keys cannot be fetched. It is no refusal: the
-    /// grants of a provider that is down must still be revocable.
+    /// Adds a warning to each new or changed provider whose keys cannot be fetched. The change is not
+    /// refused, because the grants of a provider that is down must still be revocable.
     pub(crate) async fn check_providers(&self, after: &Catalog, report: &mut [Applied]) {
         let is_changed =
             |it: &&mut Applied| it.resource.kind == ProviderSpec::KIND && it.outcome != Outcome::Unchanged;

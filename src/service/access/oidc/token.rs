@@ -114,7 +114,8 @@ impl<'t> Unverified<'t> {
         validation.set_issuer(&[&spec.issuer]);
         validation.set_audience(&Vec::from_iter(spec.audiences.iter().chain([&spec.client_id])));
         validation.set_required_spec_claims(&["iss", "aud", "sub"]);
-        // The library would read the machine's clock, and not cluster time.
+        // `Claims::check` tests the expiry instead: the library would read the machine's clock, and not
+        // cluster time.
         validation.validate_exp = false;
 
         for key in keys.iter().filter(|key| self.may_be_signed_by(key)) {

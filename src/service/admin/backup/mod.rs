@@ -2,8 +2,9 @@
 //! `metadata.json`:
 //!
 //! - `DIGEST.model`: the bytes of a model;
-//! - `PARTITION-PART.rows`: blocks of rows, window states and watermarks (of deliveries and of sources), each
-//!   with a 4-byte length prefix. All parts of a partition are as of one log position;
+//! - `PARTITION-PART.rows`: blocks of rows, window states (the summaries of events from which rolling
+//!   features are read) and watermarks (how far deliveries from other partitions and sources have been
+//!   applied), each with a 4-byte length prefix. All parts of a partition are as of one log position;
 //! - `metadata.json`: the definitions, the users, and the checksums of the other files.
 //!
 //! A partition's outbox, which holds the events that it has yet to deliver to other partitions, is not saved.
@@ -73,11 +74,14 @@ struct Summary {
     skipped_partitions: Vec<PartitionId>,
     /// The model versions whose files were skipped, as `name@1`.
     skipped_models: Vec<String>,
-    /// The names of the maps whose features await a backfill.
+    /// The names of the maps whose features await a backfill, the job that computes added features for stored
+    /// rows.
     awaiting_backfill: BTreeSet<String>,
-    /// For each map whose rolling features await one, the number of series that are ready in all partitions.
+    /// For each map whose rolling features await a backfill, the number of series (aggregated values) that
+    /// are ready in all partitions.
     ready_series: BTreeMap<MapId, usize>,
-    /// The names of the maps with an erasure that had not reached its purge.
+    /// The names of the maps in which a person's data was being erased, and had not yet been removed from all
+    /// rows.
     partly_erased: BTreeSet<String>,
     metadata: MetadataJson,
     accounts: Accounts,

@@ -4,6 +4,9 @@
 //! metadata with the checksums of all other files. The rows come page by page from a snapshot at the
 //! partition's primary. Writes go on meanwhile, so each partition is consistent in itself, but is saved at
 //! its own moment.
+//!
+//! A partition keeps the events that it has yet to deliver to other partitions in an *outbox*. Outboxes are
+//! not saved, so a backup first waits for them to drain.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -196,7 +199,8 @@ impl Backup {
         Ok(None)
     }
 
-    /// Records the features that are not ready in a partition. A restore mixes partitions, so the minimum
+    /// Records the features that still await their backfill in a partition. `ready_series` has, for each map,
+    /// the number of series (aggregated values) that are complete. A restore mixes partitions, so the minimum
     /// over all of them is kept.
     fn note_ready_series(&mut self, ready_series: BTreeMap<MapId, usize>) {
         let view = self.grid.view();
@@ -258,6 +262,7 @@ impl Backup {
         found.ok_or_else(|| Error::internal("a partition did not reply"))
     }
 
+    /// Builds the last file, `metadata.json`. Fails if definitions have changed since the backup began.
     fn summarize(&mut self) -> Result<BackupFile> {
         self.is_over = true;
         let catalog = self.grid.catalog();
@@ -307,7 +312,8 @@ fn partly_erased(catalog: &Catalog) -> impl Iterator<Item = String> {
     catalog.jobs().filter(|job| job.is_erasing()).map(|job| job.map_name.clone())
 }
 
-/// Whether a map's context has window features that await their backfill.
+/// Whether a map has features over the windows of other entities, such as a payment's merchant, that have yet
+/// to be computed for its stored rows.
 fn has_unready_windows(map: &MapView) -> bool {
     map.enricher.as_ref().is_some_and(|enricher| {
         let mut plans = enricher.windows().map(|(_, windows)| &windows.plan);

@@ -100,7 +100,8 @@ struct Open {
     records: u64,
     /// The highest row version of the backup.
     seq: Seq,
-    /// The partition of the last file, with its renumbering if one map is restored.
+    /// The partition that has saved the last file. If only one map is restored, the [`Renumbering`] adapts
+    /// that partition's records to this cluster.
     backup_partition: (PartitionId, Renumbering),
 }
 
@@ -126,6 +127,8 @@ impl Restore {
         let mut catalog = self.grid.follow();
         loop {
             let restoring = self.open.as_ref().map(|open| open.restoring.clone());
+            // `closed` completes if another client ends the restore. `step` takes one piece, and returns
+            // whether more may follow.
             let closed = async { drop(catalog.wait_for(|catalog| catalog.restoring != restoring).await) };
             let step = async {
                 let Some(request) = requests.try_next().await? else {
@@ -202,6 +205,8 @@ impl Restore {
             id, seq, partitions, records, skipped_models, ready_series, metadata, accounts, ..
         } = summary;
         let MetadataJson(mut metadata) = metadata;
+        // Revision logs and the lists of files that sources have finished get steps of their own, since one
+        // command with everything could exceed the size limit.
         let steps = match self.target.clone() {
             Some(target) => {
                 let mut map = Box::new(metadata.of_map(target)?);
@@ -255,7 +260,8 @@ impl Restore {
         self.grid.catalog().restoring.clone().filter(is_this)
     }
 
-    /// Raises the row versions, and waits until every primary is in its new generation. Rows stored earlier
+    /// Makes every partition begin a new generation (a restart of its log), whose row versions are above
+    /// `seq`, the highest of the backup. Waits until every primary has done so, because rows stored earlier
     /// would be dropped with the old generation.
     async fn raise_versions(&self, seq: Seq) -> Result<()> {
         self.grid.propose(Command::Restore(RestoreStep::RaiseVersions(seq))).await?;
@@ -313,6 +319,8 @@ impl Open {
             return Ok(renumbered.map(|(table, rows)| Block { table, rows }));
         }
         if block.table == MapId::WATERMARKS {
+            // A watermark says how far a split, such as a topic partition, has been read. Only those of open
+            // splits are kept.
             let catalog = grid.catalog();
             let is_open = |split| catalog.sources().values().any(|source| source.splits.contains_key(&split));
             block.rows.retain(|row| Watermark::split(row).is_some_and(is_open));
@@ -327,8 +335,8 @@ fn count_rows(grid: &Grid, block: &Block, reply: &mut RestoreReply) {
     let Some(map) = catalog.map_by_id(block.table) else { return };
 
     reply.rows += block.rows.len() as u64;
-    // In a latest map, which has the newest event of each entity, a row that is due may stay and only
-    // turn silent. So it is not counted as expired.
+    // A latest map has the newest event of each entity. One of its rows may stay after its expiry time, so it
+    // is not counted as expired.
     if map.latest_of.is_none() {
         reply.expired +=
             block.rows.iter().filter(|row| row.expires_at().is_some_and(|at| at <= now)).count() as u64;

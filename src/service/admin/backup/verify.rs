@@ -9,7 +9,7 @@ use embergrid_types::{Digest, Error, MapId, Result, Timestamp};
 
 use super::{METADATA, Summary, invalid, next_block, partition_of};
 
-/// The content of a backup that has been read through.
+/// A summary of a backup that has passed the check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Contents {
     /// The time at which it began.
@@ -20,7 +20,7 @@ pub struct Contents {
     pub users: usize,
 }
 
-/// A pass over the files of a backup, in the order of a restore. Their checksums are the caller's business.
+/// A pass over the files of a backup, in the order of a restore. The caller has to verify their checksums.
 #[derive(Default)]
 pub struct Verification {
     summary: Option<Summary>,
@@ -46,6 +46,7 @@ impl Verification {
         partition_of(file)?;
         while let Some(block) = next_block(file, &mut content)? {
             self.records += block.rows.len() as u64;
+            // Watermarks, which say how far inputs have been applied, belong to no map.
             if block.table == MapId::WATERMARKS {
                 continue;
             }
@@ -53,6 +54,7 @@ impl Verification {
             let map = summary.metadata.0.maps().get(&block.table.owner());
             let map =
                 map.ok_or_else(|| invalid(file, "has rows of a map that the backup does not define"))?;
+            // A map also owns tables of internal state. Only its own table has rows of its schema.
             if block.table == map.id {
                 *self.rows.entry(map.id).or_default() += block.rows.len() as u64;
                 let unfit =

@@ -2,7 +2,8 @@
 //!
 //! A change is a command to the catalog, which the connector's task follows. A connector that starts or is
 //! reset must first find its position in its input, and may miss what is written until then. So these calls,
-//! and an apply, wait a while for that position before they answer.
+//! and an apply (the call that creates or changes a connector), wait a while for that position before they
+//! answer.
 
 use std::time::Duration;
 
@@ -65,7 +66,7 @@ impl Handle<ResetConnector> for Service {
 
 impl Service {
     /// Checks the grants for an action, and describes it for the audit log. Returns the caller's id if the
-    /// action makes the caller an author of the connector.
+    /// caller adopts the connector: one that has no author, as after a restore, gets the user who starts it.
     pub(super) fn authorize_action(
         &self,
         cx: &mut Context,
@@ -76,11 +77,13 @@ impl Service {
         let kind = kind_named(kind_of(&catalog, name)?)?;
         cx.check(kind.to_change(&catalog, name))?;
 
-        // It takes all the grants of an apply, also those for the connection and for reading a sink's map.
+        // An action needs the same grants as applying the connector's spec again, including those for the
+        // connection and for reading a sink's map.
         let text = kind.get(&catalog, name, self.grid.time_of_day())?.spec.to_string();
         let document = ResourceFile { place: "spec".to_owned(), text };
         let set = ChangeSet::parse(&[document], Some(&Target::new(kind.name(), Some(name))))?;
         set.authorize(&catalog, &|need| cx.check(need))?;
+        // Neighbours are the other connectors on the same topic, table or files.
         for need in catalog.neighbour_grants(name, action) {
             cx.check(need)?;
         }

@@ -1,4 +1,5 @@
-//! The administration of sources and sinks.
+//! The administration of connectors: sources, which read an external system into a map, and sinks, which
+//! write a map's changes to one. They are created and changed by an *apply* of their definitions.
 //!
 //! An apply first *probes* each connection, source and sink that it creates or changes, on the node that
 //! would run it, and is refused with `invalid` if one cannot work. After the commit it waits up to 15 s until
@@ -30,8 +31,8 @@ pub trait ConnectorHost: Debug + Send + Sync {
     /// previewed record and warning.
     fn probe(&self, catalog: Arc<Catalog>, probe: Probe) -> BoxFuture<'static, Result<Vec<String>>>;
 
-    /// Sends dead letters again on the connectors' threads, until the future is dropped. If that lets a
-    /// connector go on which has no author, `adopter` becomes one.
+    /// Sends dead letters (the records that a connector has given up) again on the connectors' threads, until
+    /// the future is dropped. If this restarts a connector that has no author, `adopter` becomes its author.
     fn retry(
         &self,
         grid: Grid,
@@ -90,11 +91,12 @@ pub struct TaskReport {
     pub differing: u64,
     /// Dead letters written.
     pub dead_letters: u64,
-    /// Overruns of a sink's subscription.
+    /// The number of times that a sink has fallen behind the retained log.
     pub overruns: u64,
     /// The distance from the end of its input.
     pub lag: ConnectorLag,
-    /// The split of each sampled entity, by the entity's hash. All nodes sample the least hashes.
+    /// For a sample of entities, such as cards, the split (topic partition or file) in which each has
+    /// arrived, by the entity's hash. All nodes sample the least hashes, so their reports can be compared.
     pub entities: BTreeMap<u64, SplitId>,
     /// Whether it has seen an entity in two splits.
     pub has_scattered_entity: bool,

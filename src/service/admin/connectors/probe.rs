@@ -1,9 +1,10 @@
 //! Probes: single requests to the external system of a connector, such as a broker or a database.
 //!
-//! Before an apply is committed, each new or changed connection, source, sink and backup schedule is tried,
-//! so that a wrong address fails the apply. After a source is deleted, a probe frees its replication slot or
-//! session. A probe runs on the node that would run the connector. That node does not have the uncommitted
-//! change, so it gets the change set and applies it to a copy of its catalog.
+//! An *apply* is the request that creates or changes definitions. Before it is committed, each new or changed
+//! connection, source, sink and backup schedule is tried, so that a wrong address fails the apply. After a
+//! source is deleted, a probe frees its replication slot or session. A probe runs on the node that would run
+//! the connector. That node does not have the uncommitted change, so it gets the change set and applies it to
+//! a copy of its catalog.
 
 use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 
@@ -32,9 +33,10 @@ const PREVIEW_RECORDS: usize = 5;
 /// The previewed records and the warnings of each connector, by its name.
 type Previews = BTreeMap<String, Vec<String>>;
 
-/// Probes for another node. The fields are JSON, because bincode cannot carry specs.
+/// Asks another node to run probes. `set` and `probes` are JSON, because bincode cannot carry specs.
 #[derive(Serialize, Deserialize)]
 struct RunProbes {
+    /// The sender's catalog version, which the receiver waits for.
     catalog: CatalogVersion,
     /// The `Option<ChangeSet>` to apply to a copy of the catalog first.
     set: String,
@@ -98,7 +100,8 @@ impl Service {
         for (name, source) in after.sources() {
             let is_same = before.sources().get(name).is_some_and(|old| old.spec == source.spec);
             if !is_same || is_changed(&source.spec.connection) {
-                // A change such as that of `max_rate` needs no grant for the map behind the records.
+                // A caller may change a setting such as `max_rate` without being allowed to read the records,
+                // so a preview needs a check of its own.
                 let may_see =
                     || after.preview_grants(&source.spec).into_iter().all(|need| caller.may(need.action()));
                 let preview = if dry_run && may_see() { PREVIEW_RECORDS } else { 0 };
@@ -125,8 +128,8 @@ impl Service {
         self.run_probes(host, Some(set), after, connections).await?;
         let mut previews = self.run_probes(host, Some(set), after, connectors).await?;
 
-        // The caller is authorized only for the connectors of the set, not for all users of a changed
-        // connection.
+        // Only the connectors of the set get their previews: the caller is not authorized for the other
+        // connectors that use a changed connection.
         for applied in report.iter_mut().filter(|applied| is_connector(&applied.resource)) {
             applied.changes.extend(previews.remove(&applied.resource.name).unwrap_or_default());
         }
@@ -176,6 +179,8 @@ impl Service {
                 if node == self.grid.me() {
                     return run_here(host.clone(), Arc::new(catalog.clone()), probes).await;
                 }
+                // The node runs `CONCURRENT_PROBES` probes at a time. The call's timeout allows for one round
+                // more than that takes.
                 let rounds = u32::try_from(probes.len().div_ceil(CONCURRENT_PROBES) + 1).unwrap_or(u32::MAX);
                 let call = RunProbes {
                     catalog: self.grid.view().version,
@@ -214,8 +219,8 @@ async fn run_here(
     Ok(previews.into_iter().flatten().collect())
 }
 
-/// Runs one probe within its time limit. Every failure becomes `invalid`, because clients would retry a
-/// transient error, and would take a login that the external system refuses for their own.
+/// Runs one probe within its time limit. Every failure becomes `invalid`. Otherwise clients would retry a
+/// transient error, and would mistake a login that the external system refuses for a refusal of their own.
 async fn run_one(host: Arc<dyn ConnectorHost>, catalog: Arc<Catalog>, probe: Probe) -> Result<Previews> {
     let outcome = tokio::time::timeout(PROBE_TIMEOUT, host.probe(catalog, probe.clone())).await;
     let outcome = outcome.unwrap_or_else(|_| {

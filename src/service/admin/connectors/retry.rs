@@ -23,10 +23,13 @@ use crate::{
 /// The time limit of a call, which may wait for another retry and then for a slow page of dead letters.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(90);
 
+/// Asks the node that runs a connector to retry its dead letters.
 #[derive(Serialize, Deserialize)]
 struct RunRetry {
+    /// The sender's catalog version, which the receiver waits for.
     catalog: CatalogVersion,
     request: RetryConnector,
+    /// The user who becomes the connector's author if it has none, as after a restore.
     adopter: Option<UserId>,
 }
 

@@ -91,7 +91,7 @@ impl Service {
                 .get(&resource.name)
                 .is_some_and(|sink| !caller.may(Action::Read(&sink.spec.map)))
             {
-                // A condition that fails is quoted, with the key of the row.
+                // The error of a sink's condition quotes the key of the row, which this caller may not read.
                 status.error =
                     status.error.map(|_| "the reason requires the grant `read` on its map".to_owned());
             }
@@ -168,7 +168,7 @@ impl Service {
             ConnectorState::Paused
         };
         let mut status = ConnectorStatus::new(state, None, String::new());
-        // An estimate from this node's share of the letters.
+        // The dead letters are spread over all nodes, so their total is estimated from this node's share.
         let nodes = self.grid.others().len() as u64 + 1;
         status.dead_letters = self.grid.size(connector.dead_letters).ok().map(|here| here * nodes);
         merge(&mut status, &connector.name, report.map(|report| ("", report)).as_slice());
@@ -205,7 +205,7 @@ fn merge(status: &mut ConnectorStatus, name: &str, reports: &[(&str, &TaskReport
     let mut entities = BTreeMap::new();
     let mut is_scattered = false;
     for (node, task) in &tasks {
-        // The task of a stopped source only measures its WAL.
+        // A stopped source may keep a task, but only to measure the WAL that PostgreSQL retains for it.
         if should_run(status) {
             status.nodes.push((*node).to_owned());
         }
@@ -219,6 +219,8 @@ fn merge(status: &mut ConnectorStatus, name: &str, reports: &[(&str, &TaskReport
             seconds: combine(status.lag.seconds, task.lag.seconds, f64::max),
             wal_bytes: combine(status.lag.wal_bytes, task.lag.wal_bytes, Ord::max),
         };
+        // An entity, such as a card, is scattered if it arrives in several splits, such as the partitions of
+        // a topic.
         is_scattered |= task.has_scattered_entity;
         for (entity, split) in &task.entities {
             is_scattered |= *entities.entry(entity).or_insert(split) != split;
@@ -231,7 +233,8 @@ fn merge(status: &mut ConnectorStatus, name: &str, reports: &[(&str, &TaskReport
         status.warn(Warning::new(WarningKind::ScatteredEntity, warning));
     }
 
-    // The counts begin with a node's process. Letters that were sent again or removed no longer count.
+    // The tasks count since their node has started. The dead letters that are still stored cap that count, so
+    // those that were sent again or removed cause no warning.
     let letters = reports.iter().map(|(_, report)| report.dead_letters).sum::<u64>();
     if letters.min(status.dead_letters.unwrap_or(letters)) > status.records.max(FEW_DEAD_LETTERS) {
         let warning = format!(

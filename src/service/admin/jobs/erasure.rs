@@ -1,9 +1,10 @@
 //! Starts an erasure, and reports the places that it cannot reach.
 //!
-//! An erasure is the job that removes a person's rows, window states and copied values from a map. It ends
-//! with a *purge*, which deletes the earlier logs and snapshots. Data may survive elsewhere, such as in the
-//! target of a sink, in the lookups of another map, or in a backup. The report derives these places from the
-//! catalog, and tells the user what to do about each.
+//! An erasure is the job that removes a person's rows, window states (the summaries of events behind rolling
+//! features) and copied values from a map. It ends with a *purge*, which deletes the earlier logs and
+//! snapshots. Data may survive elsewhere, such as in the target of a sink, in the columns that another map
+//! has copied by a *lookup*, or in a backup. The report derives these places from the catalog, and tells the
+//! user what to do about each.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -110,16 +111,20 @@ impl Places<'_> {
         self.found.push(Unreached { kind, name: name.map(str::to_owned), note });
     }
 
+    /// Adds a map as a place, without its name if the caller may not read it. `holds` completes the note's
+    /// sentence.
     fn add_map(&mut self, kind: UnreachedKind, map: &Map, holds: &str) {
         let name = self.caller.may(Action::Read(&map.name)).then_some(map.name.as_str());
         let shown = name.map_or("a map that you may not read".into(), |name| format!("the map `{name}`"));
         self.add(kind, name, format!("{shown} {holds}"));
     }
 
+    /// Adds the kinds of entities that the map aggregates, but the erasure does not name.
     fn add_windows(&mut self, map: &Map, subjects: &Subjects) {
         let is_erased = |name: &str| subjects.kinds.contains(name);
         let own = if map.rolling.is_some() { map.shape().affinity() } else { None };
         let mut others = BTreeSet::from_iter(own);
+        // Namesakes are the names whose values share windows with an erased entity.
         let mut namesakes = BTreeSet::new();
         for windows in map.enrichment.sections.iter().filter_map(Section::windows) {
             others.insert(windows.entity.as_str());
@@ -233,7 +238,7 @@ impl Places<'_> {
         self.add_lookups(map);
     }
 
-    /// The records in the catalog that a purge keeps.
+    /// Adds the records in the catalog that may have values of rows, and that a purge keeps.
     fn add_records(&mut self, map: &Map, erasure: &embergrid_catalog::Job) {
         let catalog = self.catalog;
         for binding in

@@ -64,7 +64,8 @@ impl Handle<StartBackfill> for Service {
 
         let id = self.expected_map(&map, expected)?;
         let catalog = self.grid.catalog();
-        // A request without features joins the backfill that is under way.
+        // A backfill computes added features for the stored rows. With an empty list of features, the request
+        // joins the backfill that is under way.
         let joins = catalog.jobs().any(|job| job.map == id && job.is_backfill() && !job.state.is_over());
         let features = if joins && !recompute { Vec::new() } else { catalog.map(&map)?.features_added(None) };
         let task = JobTask::Backfill { features, recompute };
@@ -149,7 +150,8 @@ impl Handle<ResumeJob> for Service {
 impl Handle<CancelJob> for Service {
     async fn handle(&self, cx: &mut Context, CancelJob { job }: CancelJob) -> Result<Job> {
         let job = cx.job(job)?;
-        // An update is paused and counted first, because the partitions drop its positions when it ends.
+        // An update is paused and counted first, because the partitions drop their record of its progress
+        // when it ends.
         if job.is_update() && !job.state.is_over() {
             self.grid.change_job(job.id, JobChange::Pause(None)).await?;
         }
@@ -231,6 +233,8 @@ impl Service {
     }
 }
 
+/// The change that an update job makes to each row: a SQL update, or a call of an entry processor (a
+/// WebAssembly module).
 fn row_update(caller: &Caller, request: &StartUpdate) -> Result<RowUpdate> {
     let update = bind_field(request.update.as_deref(), &request.parameters)?;
     match (update, request.processor.clone(), &request.argument) {

@@ -40,6 +40,7 @@ fn task(view: &MapView, StartRebuild { entity, values, force, .. }: &StartRebuil
     if entity.is_some() || !values.is_empty() {
         kinds = [(name, window_states_of(view, name)?)].into();
     }
+    // Window states without features have nothing to rebuild.
     for ids in kinds.values_mut() {
         ids.retain(|id| reach_ms(view, *id) > 0);
     }
@@ -60,6 +61,8 @@ fn task(view: &MapView, StartRebuild { entity, values, force, .. }: &StartRebuil
     Ok(JobTask::Rebuild { entities, scope: RebuildScope::new(ids, &keys), force: *force })
 }
 
+/// The time for which the window states `id` count an event: their longest window plus the allowed lateness.
+/// It is 0 if they have no features.
 fn reach_ms(view: &MapView, id: MapId) -> u64 {
     view.plans().find(|(of, _)| *of == id).map_or(0, |(_, plan)| plan.layout.reach_ms().unsigned_abs())
 }

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::peers::gather::{self, PartitionRequest, Parts, gather};
 
+/// Asks the primaries for their row counts of this job.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct TallyOf(JobId);
 
@@ -44,7 +45,7 @@ pub(crate) async fn of_paused_update(grid: &Grid, job: &Job) -> Option<JobTally>
     Some(tally)
 }
 
-/// Answers other nodes from now on.
+/// Registers the handler for the [`TallyOf`] requests of other nodes.
 pub(crate) fn serve(grid: &Grid, net: &Net) {
     gather::serve::<TallyOf>(grid, net);
 }

@@ -1,8 +1,8 @@
 //! Starts a verification, and builds its report.
 //!
 //! A verification is the job that computes a sample of a map's features again from the stored rows, and
-//! compares them with the stored features and the live window states. A feature fails if the share of
-//! differences exceeds the map's `max_share`.
+//! compares them with the stored features and with the live window states, the summaries of events from which
+//! features are read. A feature fails if the share of differences exceeds the map's `max_share`.
 
 use std::collections::BTreeSet;
 
@@ -58,6 +58,8 @@ pub(super) fn report(
     let mut features = Vec::new();
     let mut failed = BTreeSet::new();
     for (check, feature, found) in job.findings.iter() {
+        // The windows of other entities (the context) may differ for events that were in flight together, so
+        // they fail no feature.
         if check != Check::Context && found.share() > max_share {
             failed.insert(feature.to_owned());
         }

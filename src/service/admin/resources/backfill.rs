@@ -1,4 +1,5 @@
-//! The steps of an apply that concern the stored rows of a map.
+//! The steps of an apply (the request that creates or changes definitions) that concern the stored rows of a
+//! map.
 //!
 //! Added rolling features need a *backfill*, the job that computes them for the existing rows. A change may
 //! also convert a state map, whose rows every write replaces, into an event map, whose rows the first write
@@ -15,6 +16,7 @@ impl Service {
     /// Makes the set start a backfill in every map to which it adds rolling features.
     pub(super) fn request_backfills(&self, set: &mut ChangeSet) {
         let maps = set.definitions.iter().filter(|definition| definition.kind == MapSpec::KIND);
+        // The 0 stands for the map's number of rows, which `prepare_backfills` fills in.
         set.backfills = maps.map(|map| (map.name.clone(), 0)).collect();
     }
 

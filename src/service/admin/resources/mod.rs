@@ -1,5 +1,5 @@
-//! Apply, get, list and delete, for all kinds of resources: the objects that users define, such as maps,
-//! bindings and connectors.
+//! Apply (create or change), get, list and delete, for all kinds of resources: the objects that users define,
+//! such as maps, connectors, and bindings, which tie a model to a map.
 //!
 //! An apply is optimistic. Its documents become a [`ChangeSet`], which is first *previewed* on a copy of the
 //! catalog and checked there. The set is then proposed with the versions of the resources that the preview
@@ -57,6 +57,8 @@ impl Handle<Apply> for Service {
         let outcome = self.apply_with_retries(caller, &set, bytes, dry_run, &mut acts).await;
         for (at, act) in acts.iter_mut().enumerate() {
             let applied = outcome.as_ref().ok().and_then(|report| report.get(at));
+            // A real change is audited at once. Anything else can be repeated cheaply, so its record is
+            // rate-limited.
             if !dry_run && applied.is_some_and(|applied| applied.outcome != Outcome::Unchanged) {
                 act.end(None).await;
             } else {
@@ -92,8 +94,8 @@ impl Handle<Delete> for Service {
         cx.act.set_subject(subject(kind, &name));
         cx.act.add_details(detail::deleted(&catalog, kind.name(), &name));
 
-        // The grant may depend on the stored resource, so one that this node does not know must not reach the
-        // leader.
+        // Fail here if this node does not know the resource. The grant may depend on the stored resource, so
+        // the leader could otherwise delete one for which it was never checked.
         kind.get(&catalog, &name, self.grid.time_of_day())?;
         let mut leftovers = kind.leftovers(&catalog, &name);
         if kind.name() == BindingSpec::KIND {
@@ -116,7 +118,7 @@ impl Handle<Delete> for Service {
 
 impl Service {
     /// Authorizes and applies a set, and starts over when another request changes one of its resources first.
-    /// Begins the `acts` for the audit log once the set is authorized.
+    /// Fills `acts` with one audit record for each resource, once the set is authorized.
     async fn apply_with_retries(
         &self,
         caller: &Caller,
@@ -224,8 +226,8 @@ impl Service {
         Ok(resource)
     }
 
-    /// A resource as the caller may see it, with its live status: the catalog's, completed with the state of
-    /// this node. A kind that has such state adds an arm.
+    /// A resource as the caller may see it, with its live status: the catalog's, completed with the state
+    /// that this node has for models and identity providers.
     pub(crate) fn observe(
         &self,
         caller: &Caller,
@@ -263,8 +265,8 @@ impl Service {
     }
 }
 
-/// Adds each warning to the first changed resource that may have caused it: the binding's map, or a binding
-/// of that map.
+/// Warns of each binding that can no longer be rolled back. The warning goes to the first changed resource
+/// that may have caused it: the binding's map, or a binding of that map.
 fn warn_of_lost_rollbacks(before: &Catalog, after: &Catalog, report: &mut [Applied]) {
     for lost in lost_rollbacks(before, after) {
         let map = &lost.binding.spec.map;
@@ -282,15 +284,16 @@ fn warn_of_lost_rollbacks(before: &Catalog, after: &Catalog, report: &mut [Appli
     }
 }
 
-/// Adds a warning to each model whose moved aliases evict revisions. The bindings that follow them need not
-/// be in the report.
+/// Adds a warning to each model whose moved aliases evict revisions (earlier definitions) of bindings. The
+/// warning goes to the model, because the bindings that follow the alias need not be in the report.
 fn warn_of_alias_evictions(before: &Catalog, after: &Catalog, report: &mut [Applied]) {
     for applied in report.iter_mut().filter(|applied| applied.resource.kind == ModelSpec::KIND) {
         applied.changes.extend(after.alias_eviction_warning(before, &applied.resource.name));
     }
 }
 
-/// Adds each warning to the changed binding, or else to the model whose alias it follows.
+/// Warns of each vector column that would mix the vectors of different embedding spaces. The warning goes to
+/// the changed binding, or else to the model whose alias it follows.
 fn warn_of_mixed_vectors(before: &Catalog, after: &Catalog, report: &mut [Applied]) {
     for mixed in mixed_vectors(before, after) {
         let is_cause = |Resource { kind, name, .. }: &Resource| match kind.as_str() {
@@ -309,7 +312,7 @@ fn subject(kind: &dyn ResourceKind, name: &str) -> String {
     format!("{} {}", kind.name(), shown_name(name))
 }
 
-/// One act for each resource.
+/// Begins one audit record for each resource.
 fn begin_acts(caller: &Caller, set: &ChangeSet, dry_run: bool) -> Result<Vec<Act>> {
     let mode = if dry_run { "dry run of " } else { "" };
     let acts = set.entries()?.into_iter().map(|(kind, definition)| {

@@ -3,6 +3,10 @@
 //! An expression that fails on a row makes the write of that row fail, so a bad definition could block a
 //! map's writers. [`check`] therefore sends the new definitions to every primary, which evaluates them on a
 //! few of its rows and stores nothing. The first failure refuses the apply.
+//!
+//! Rolling features aggregate the earlier events of an entity, such as a card. A *section* adds values from
+//! other partitions to a row: either the *windows* (rolling features) of another entity, or a *lookup*, which
+//! copies columns from a row of another map.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -58,8 +62,8 @@ struct Probe {
     enricher: Option<Enricher>,
 }
 
-/// Refuses a definition whose window states may grow too long, or that adds features or sections which fail
-/// on the map's rows.
+/// Refuses a definition whose window states (the stored summaries of an entity's events) may grow too long,
+/// or that adds features or sections which fail on the map's rows.
 pub(crate) async fn check(
     grid: &Grid,
     caller: &Caller,
@@ -82,7 +86,8 @@ pub(crate) async fn check(
         return Ok(());
     }
 
-    // The outcome of the trial and of the backfill tells about the rows.
+    // The outcomes of the trial and of the backfill reveal something about the rows, so the caller must be
+    // allowed to read them.
     caller.check(APPLY, Action::Read(&map.name))?;
 
     let rolling =
@@ -110,7 +115,7 @@ fn among<'a>(features: impl Iterator<Item = &'a Feature>, names: &[String]) -> V
     features.filter(|feature| names.contains(&feature.name)).cloned().collect()
 }
 
-/// Tries features for other nodes from now on.
+/// Registers the handler for the [`Trial`] requests of other nodes.
 pub(crate) fn serve(grid: &Grid, net: &Net) {
     gather::serve::<Trial>(grid, net);
 }
@@ -172,6 +177,8 @@ impl Trial {
             && let Some(records) = scan.next_shard(grid)?
         {
             for record in records.iter().take(left) {
+                // The budget limits and measures the work of the row's expressions, so that other tasks get
+                // to run in between.
                 let steps = StepBudget::for_row();
                 probe.try_row(record, &steps)?;
                 left -= 1;
@@ -195,6 +202,8 @@ impl Probe {
 
     /// Evaluates the expressions that a write of the row would evaluate.
     fn evaluate(&self, key: &Key, row: RowRef<'_>, steps: &StepBudget) -> Result<()> {
+        // The results are discarded, so the time is arbitrary. `drop` ignores the features whose `where`
+        // fails: they only skip the event.
         let source = &RowInput::row(row, key.payload(), steps);
         if let Some(plan) = &self.plan {
             plan.event(source, Timestamp(0), false, &mut drop)?;

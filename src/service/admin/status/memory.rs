@@ -1,5 +1,6 @@
-//! Adds up the memory of each map for the cluster's status: the bytes of its rows and window states. Each
-//! node reports only the partitions whose primary it is, so that backups are not counted.
+//! Adds up the memory of each map for the cluster's status: the bytes of its rows and window states (the
+//! summaries of events behind rolling features). Each node reports only the partitions whose primary it is,
+//! so that other replicas are not counted.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -10,8 +11,8 @@ use embergrid_types::{MapId, NodeId, Result};
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 
-/// Timeout for another node. A status leaves out what is missing then: it is needed most while something is
-/// wrong.
+/// Timeout for another node. A status goes on without the missing answers, because it is needed most while
+/// something is wrong.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Asks for the usage of the partitions that a node leads, by map.
@@ -50,7 +51,7 @@ fn led(grid: &Grid) -> BTreeMap<MapId, MapUsage> {
     view.maps.keys().filter_map(|map| Some((*map, grid.usage(*map).ok()?))).collect()
 }
 
-/// Answers other nodes from now on.
+/// Registers the handler for the [`MapBytes`] calls of other nodes.
 pub(crate) fn serve(grid: &Grid, net: &Net) {
     let grid = grid.downgrade();
     net.answer(move |_, MapBytes| {

@@ -44,6 +44,8 @@ impl Handle<Status> for Service {
         status.foreign_seed = self.grid.net().and_then(|net| net.foreign_seed());
         add_clocks(&mut status, &cx.catalog, &self.grid);
 
+        // The primaries are asked only if each partition is listed, or if a map has outboxes, in which events
+        // wait for their delivery to other partitions.
         if partitions || self.grid.view().has_outboxes() {
             let accounts = replication::progress(&self.grid).await;
             status.backlog = backlog(&accounts);
@@ -53,7 +55,7 @@ impl Handle<Status> for Service {
     }
 }
 
-/// The state of the cluster's nodes and partitions.
+/// The state of the cluster's nodes and partitions. With `partitions`, it also lists each partition.
 fn status(
     catalog: &Catalog,
     health: &ClusterHealth,
@@ -97,6 +99,7 @@ fn unique_name(catalog: &Catalog, node: NodeId) -> String {
     if has_namesake { node.to_string() } else { name }
 }
 
+/// The pairs of live nodes that do not reach each other.
 fn bad_links(catalog: &Catalog, health: &ClusterHealth) -> Vec<BadLink> {
     let mut links = Vec::new();
     for link in health.bad_links() {
@@ -110,6 +113,7 @@ fn bad_links(catalog: &Catalog, health: &ClusterHealth) -> Vec<BadLink> {
 fn node(catalog: &Catalog, health: &ClusterHealth, member: &Member) -> NodeStatus {
     let id = member.node.id;
     let ReplicaCounts { primaries, backups } = ReplicaCounts::of(id, catalog);
+    // A learner is a replica that is still receiving its copy of the partition.
     let is_filled = |held: &&Configuration| held.learners.iter().any(|learner| learner.node == id);
     NodeStatus {
         id: id.to_string(),
@@ -177,7 +181,7 @@ fn backlog(accounts: &BTreeMap<PartitionId, Account>) -> Option<Backlog> {
     (events > 0).then_some(Backlog { events, age_ms: age_us / 1_000 })
 }
 
-/// Adds the state of their time to the nodes that are up.
+/// Adds the state of its clock to each node that is up.
 fn add_clocks(status: &mut ClusterStatus, catalog: &Catalog, grid: &Grid) {
     let clocks = grid.clocks();
     let health = grid.health();

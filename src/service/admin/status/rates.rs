@@ -28,7 +28,7 @@ const DEFAULT_SECONDS: usize = 60;
 #[derive(Clone, Default)]
 pub(crate) struct RecentTraffic(Arc<Mutex<VecDeque<Traffic>>>);
 
-/// Asks a node for so many seconds of its recent traffic.
+/// Asks a node for this many seconds of its recent traffic.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 struct GetTraffic(usize);
 
@@ -38,7 +38,7 @@ impl Call for GetTraffic {
 }
 
 impl RecentTraffic {
-    /// Once a second, appends the increase of the node's totals, and drops the series of maps that are gone.
+    /// Once a second, appends the increase of the node's totals, and drops the metrics of maps that are gone.
     pub(crate) async fn record(self, grid: Grid) {
         let mut ticks = on_beat(Duration::from_secs(1));
         ticks.tick().await;
@@ -48,7 +48,8 @@ impl RecentTraffic {
 
         loop {
             ticks.tick().await;
-            // After a stall, the increase is spread over the seconds that have passed.
+            // The elapsed time is rounded to the nearest second. After a stall, the increase is spread over
+            // the seconds that have passed.
             let passed = ((grid.mono_us() - start_us + 500_000) / 1_000_000).saturating_sub(recorded);
             if passed > 0 {
                 let totals = grid.metrics().traffic();
@@ -62,6 +63,7 @@ impl RecentTraffic {
             }
 
             let catalog = grid.catalog();
+            // An id that this catalog has not assigned yet is that of a newer map, not of a dropped one.
             grid.metrics().retain_maps(|map| catalog.map_by_id(map).is_some() || !catalog.has_named(map));
         }
     }
@@ -70,7 +72,7 @@ impl RecentTraffic {
         self.0.lock().iter().take(seconds).cloned().collect()
     }
 
-    /// Answers other nodes from now on.
+    /// Registers the handler for the [`GetTraffic`] calls of other nodes.
     pub(crate) fn serve(self, net: &Net) {
         net.answer(move |_, GetTraffic(seconds)| std::future::ready(Ok(self.newest(seconds))));
     }
@@ -87,6 +89,7 @@ impl Handle<GetRates> for Service {
         let own = async { Ok(self.traffic.newest(seconds)) };
         let (by_node, warnings) = self.grid.gather(&GetTraffic(seconds), REPORT_TIMEOUT, own).await;
         let by_node = Vec::from_iter(by_node.into_iter().map(|(_, traffic)| traffic));
+        // Each node that has not answered has one warning.
         Ok(Rates {
             seconds: add_up(&by_node, by_node.len() + warnings.len(), self.grid.time_of_day()),
             warnings,

@@ -1,5 +1,8 @@
 //! The admin calls for backtests, which compare a binding's stable revision with a candidate on stored rows.
 //!
+//! A *binding* says how the rows of a map are scored. Each of its definitions is a *revision*: the *stable*
+//! one serves, and a *candidate* may replace it.
+//!
 //! A backtest runs as a job. One call checks the request and starts the job; the other waits for the job to
 //! stop, and returns its report.
 
@@ -39,6 +42,8 @@ impl Handle<admin::Backtest> for Service {
             request: Json::of(&request).to_string(),
             identity: Backtest::compile(&catalog, &request, now)?.identity(),
             other_model,
+            // The primary of the home partition adds up the results, so a random one spreads jobs over the
+            // nodes.
             home: PartitionId(fastrand::u16(..catalog.partition_count)),
         };
 

@@ -1,7 +1,10 @@
 //! The admin call that compares a binding's candidate with its stable revision on live writes.
 //!
-//! Each node keeps a summary of what the candidate has made of its writes as a shadow, that is, without
-//! serving them. The node that is asked gathers these summaries, and reports their sum.
+//! A *binding* says how the rows of a map are scored. Each of its definitions is a *revision*: the *stable*
+//! one serves, and a *candidate* may replace it.
+//!
+//! As a *shadow*, the candidate scores writes without serving its results. Each node keeps a summary of those
+//! results. The node that is asked gathers these summaries, and reports their sum.
 
 use embergrid_api::{admin::Compare, report::comparison::Comparison};
 use embergrid_base::row::Expiry;

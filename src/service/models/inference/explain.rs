@@ -1,4 +1,5 @@
-//! Explains the scores of stored rows, and of rows that the caller brings.
+//! Explains a score, by how much each feature has contributed to it: for a stored row, or for rows that the
+//! caller brings. This file checks the caller's permissions; the grid computes the explanation.
 
 use std::sync::Arc;
 
@@ -28,8 +29,8 @@ impl Service {
         self.grid.explain(model.clone(), rows).await
     }
 
-    /// Explains the score in a column of a stored row, by default its only one, with the revision that
-    /// computed it.
+    /// Explains the score in `column` of a stored row, by default its only score. It uses the model version
+    /// and the features that have computed that score, even if they have been replaced since.
     pub async fn explain_row(
         &self,
         caller: &Caller,

@@ -92,6 +92,7 @@ impl RowShape {
     /// per row, which was verified at deployment.
     fn new(port: &Port, kind: ElementKind, width: usize) -> Self {
         let size = |dim: &Dim| if let Dim::Fixed(size) = dim { *size as i64 } else { ANY };
+        // The first dimension counts the rows. Only a row with several dimensions keeps the declared ones.
         let dims = match &port.shape[..] {
             [_] if width == 1 => Vec::new(),
             [] | [_] | [_, _] => vec![width as i64],

@@ -1,6 +1,8 @@
-//! The Open Inference Protocol v2: the parts that its REST and gRPC forms share.
+//! The Open Inference Protocol v2, the API of model servers such as KServe and Triton: the parts that its
+//! REST and gRPC forms share.
 //!
-//! Tensors reach the model unchanged. Feature names, null policies and category lists apply only to rows.
+//! Tensors reach the model unchanged. A model's feature names, null policies and category lists apply only
+//! when it scores rows, as in `predict.rs` and `explain.rs`.
 
 mod explain;
 mod metadata;

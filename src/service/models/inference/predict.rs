@@ -1,4 +1,5 @@
-//! Scores rows without storing them.
+//! Scores rows that the caller brings, without storing them. The HTTP and gRPC handlers first select a model
+//! version, and then pass their rows. This file checks the caller's permission; the grid runs the model.
 
 use std::sync::Arc;
 

@@ -29,6 +29,7 @@ pub(super) async fn execute(
     throttle: &Arc<Throttle>,
     mut batch: ForwardedBatch,
 ) -> Result<ForwardedReplies> {
+    // A node that is shutting down waits for this guard before it says goodbye to its peers.
     let _under_way = grid.delay_goodbye();
 
     // The sender may know a map that this node has not seen yet.
@@ -70,6 +71,7 @@ async fn admit(grid: &Grid, throttle: &Arc<Throttle>, batch: &mut ForwardedBatch
     let view = grid.view();
     let since_us = grid.mono_us();
     for id in &batch.written {
+        // If too many forwarded batches are waiting already, this one runs without the throttle.
         let _place = throttle.forwarded.try_acquire().ok()?;
         if let Some(map) = view.maps.get(id)
             && let Some(permit) = throttle.admit(grid, map, batch.tenant, batch.writes).await
@@ -82,7 +84,8 @@ async fn admit(grid: &Grid, throttle: &Arc<Throttle>, batch: &mut ForwardedBatch
 }
 
 /// Decodes the operations in their order. Writes are submitted only after all are decoded, so that a
-/// malformed batch changes nothing. Returns their maps, if the sender reads their rows.
+/// malformed batch changes nothing. Returns the maps of the operations if the sender needs rows in the
+/// replies.
 fn push_all(
     grid: &Grid,
     executor: &mut LocalExecutor,

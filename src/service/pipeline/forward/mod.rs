@@ -2,8 +2,9 @@
 //!
 //! Operations are sent in batches, in the client's original encoding. A batch is one call, which returns all
 //! replies. There is only one hop: a node that does not lead a partition refuses its operations, and the
-//! client retries them. If a reply is lost, the operations may or may not have been executed. Sessions retry
-//! them with the same request numbers, and so get the replies of the first attempt (protocol rule 11).
+//! client retries them. If a reply is lost, the operations may or may not have been executed. A session, the
+//! stream of an SDK, numbers its writes and retries them under the same numbers, and so gets the replies of
+//! the first attempt (protocol rule 11).
 
 mod incoming;
 mod outgoing;
@@ -34,13 +35,15 @@ const REPLY_BYTES: usize = 4 << 20;
 struct ForwardedBatch {
     /// The client's session. Ignored for operations without a request number.
     session: SessionId,
+    /// The client has the answers to all requests with lower numbers.
     acknowledged_below: u64,
     /// The client's user.
     tenant: Tenant,
     /// The maps that the batch writes to.
     written: BTreeSet<MapId>,
-    /// The length by which the receiver's throttle judges the batch: the number of writes that the client has
-    /// sent together, to any node, or of its operations in flight, if those are many (protocol rule 12).
+    /// The length by which the receiver's throttle decides whether this is a bulk write. It is the number of
+    /// writes that the client has sent together, to any node; or the number of its operations in flight, if
+    /// those are many (protocol rule 12).
     writes: usize,
     /// The catalog version that the sender knows.
     catalog: CatalogVersion,
@@ -70,7 +73,7 @@ impl Call for ForwardedBatch {
 #[derive(Debug, Serialize, Deserialize)]
 struct NewerCatalog {
     version: CatalogVersion,
-    /// Whether a row has a decision.
+    /// Whether a returned row has a decision, the outcome of the rules that are applied to its scores.
     has_decisions: bool,
     /// The present schemas of the maps of the batch.
     schemas: Vec<(MapId, SchemaId)>,

@@ -196,6 +196,7 @@ impl Forwarder {
 
     /// Sends queued batches, up to the limit of concurrent calls per node.
     pub(in crate::pipeline) fn send(&mut self, acknowledged_below: u64, timeout: Duration) {
+        // The receiver's throttle uses this number to decide whether the client is writing in bulk.
         let writes = in_flight_len(self.under_way.len()).unwrap_or(self.new_writes);
 
         for (&node, outbox) in &mut self.nodes {
@@ -278,6 +279,7 @@ impl Forwarder {
         }
     }
 
+    /// Passes each reply of a batch to `answers`, under the client's own tag.
     fn pass_on(&mut self, batch: u64, Raw(replies): Raw, answers: &mut impl AnswerSink) -> Result<()> {
         let malformed = || Error::internal("its reply is malformed");
         let mut replies = Elements::read(replies, REPLIES).ok_or_else(malformed)?;
@@ -318,6 +320,7 @@ async fn send(
     let since_us = grid.mono_us();
     let answer = grid.call_node(node, &batch, timeout).await.map_err(CallError::Unknown)?;
 
+    // The rows in the replies may have a schema that this node does not know yet. Wait until it does.
     if let Some(newer) = answer.catalog.filter(|newer| newer.is_needed_beside(&grid.newest_view())) {
         let left = timeout.saturating_sub(Duration::from_micros(grid.mono_us().saturating_sub(since_us)));
         let behind =

@@ -408,7 +408,7 @@ impl Log {
         }
     }
 
-    /// The size of a full segment. It is a power of two, like the capacity of its buffer.
+    /// The size of a full segment, rounded down to a power of two, like the capacity of its buffer.
     fn segment_bytes(&self) -> usize {
         1 << (self.max_bytes / MIN_SEGMENTS).clamp(1, SEGMENT_BYTES).ilog2()
     }

@@ -1,8 +1,9 @@
 //! A segment of the retained log: a buffer of consecutive packed entries.
 //!
-//! The log appends entries to its open segment until that is full, and later drops the segment as a whole.
-//! Short rows are copied into the buffer. A long row stays in its own reference-counted allocation, and the
-//! buffer holds only the index of a [`Handle`] to it.
+//! The *retained log* keeps a partition's latest committed entries in memory, for subscribers and new
+//! replicas. It appends entries to its open segment until that is full, and later drops the segment as a
+//! whole. Short rows are copied into the buffer. A long row stays in its own reference-counted allocation,
+//! and the buffer holds only the index of a [`Handle`] to it.
 
 use embergrid_types::{MapId, Position, Seq};
 
@@ -16,8 +17,8 @@ use crate::{
 
 /// The size of a full segment, unless the log's limit is too small for that.
 pub(super) const SEGMENT_BYTES: usize = 16 << 10;
-/// The space for a put with both rows inline. A segment with less space left counts as full, so that few
-/// segments outgrow their buffers.
+/// The space for a put with its new and its old row inline, and 48 bytes for the entry's other fields. A
+/// segment with less space left counts as full, so that few segments outgrow their buffers.
 pub(super) const ENTRY_BYTES: usize = 2 * MAX_INLINE_BYTES + 48;
 
 #[derive(Debug, Default)]

@@ -1,4 +1,5 @@
-//! The packed form of a log entry: one byte format for the network, the disk and the retained log.
+//! The packed form of a log entry: one byte format for the network, the disk and the *retained log*, which
+//! keeps the latest committed entries in memory.
 //!
 //! Because the format is shared, a backup can log and retain the bytes that it has received without unpacking
 //! them. `write` packs entries, and `read` unpacks them. The common case, a put with a plain answer, is

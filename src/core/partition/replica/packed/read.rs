@@ -30,7 +30,8 @@ use crate::{
 pub(crate) struct EntryRef<'a> {
     /// The bytes that are not read yet.
     bytes: &'a [u8],
-    /// The rows that the entry refers to by index. Empty outside the retained log.
+    /// The long rows that the entry refers to by index. Only the retained log, the committed entries in
+    /// memory, has such rows.
     handles: &'a [Handle],
 }
 

@@ -170,6 +170,7 @@ impl<'a> Packer<'a> {
         {
             let index = handles.len() as u64;
             handles.push(Handle { row: row.clone(), map, is_charged });
+            // The lowest bit tells a handle's index (1) from the length of an inline row (0).
             self.numbers([index << 1 | 1]);
         } else {
             self.numbers([(row.size() as u64) << 1]);

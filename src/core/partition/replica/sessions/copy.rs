@@ -1,7 +1,8 @@
 //! Copies the sessions, with the answers that they keep for retries, to a learner or into a snapshot.
 //!
-//! A learner is a new replica. It may become the primary, and must then recognize the retries of requests
-//! that were executed before it joined.
+//! A *session* numbers the requests of one client, and its *watermark* is the number below which the client
+//! has all answers. A learner is a new replica. It may become the primary, and must then recognize the
+//! retries of requests that were executed before it joined.
 //!
 //! The primary sends the sessions in parts of bounded size, and a [`Cursor`] remembers where the next part
 //! begins. Meanwhile, the learner also applies new entries, so a part may be older or newer than what it has.

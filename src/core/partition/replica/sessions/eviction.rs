@@ -1,8 +1,9 @@
 //! Eviction of idle sessions, which bounds the memory for the answers that are kept for retries.
 //!
-//! When a partition has too many sessions, or a node too many bytes of answers, the sessions that were idle
-//! for the longest time lose their answers. The primary chooses them, and an entry of the log names each with
-//! a request number, so that every replica drops the same answers: those below that number.
+//! A *session* numbers the requests of one client, so that a retry gets the first answer. When a partition
+//! has too many sessions, or a node too many bytes of answers, the sessions that were idle for the longest
+//! time lose their answers. The primary chooses them, and an entry of the log names each with a request
+//! number, so that every replica drops the same answers: those below that number.
 //!
 //! A request below the number may have been executed, so it is refused for as long as the session lasts.
 //! Later requests of the session are executed as if nothing had happened, so a client that is only quiet does
@@ -127,8 +128,8 @@ impl Sessions {
 }
 
 impl Session {
-    /// Takes the oldest answers until they have `wanted_bytes`, or all of them if they have less. Returns the
-    /// request number after the last one taken, and their size.
+    /// Selects the oldest answers until they have `wanted_bytes`, or all of them if they have less. Returns
+    /// the request number after the last one selected, and their size.
     fn oldest(&self, wanted_bytes: usize) -> (u64, usize) {
         let mut below = self.floor;
         let mut bytes = 0;

@@ -66,8 +66,8 @@ impl Usage {
 
 /// The user that a key counts for, and its size in bytes. Returns `None` until the key has its first answer.
 ///
-/// The user is known only from the answers. If those were dropped with their map, the remaining watermark
-/// counts for the default user.
+/// The user is known only from the answers. If those were dropped with their map, the session only remembers
+/// which request numbers were acknowledged, and counts for the default user.
 fn charge(session: &Session) -> Option<(KeyUser, usize)> {
     if !session.is_remembered() {
         return None;

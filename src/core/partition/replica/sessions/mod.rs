@@ -1,10 +1,10 @@
 //! Deduplication of requests (rule 11): each request of a session is executed at most once, and a retry gets
 //! the first answer.
 //!
-//! A session numbers its requests over all partitions, and each partition keeps the answers of those that it
-//! has executed. With every request the session sends a watermark: it has the answers to all requests below.
-//! The watermark is replicated in the entries. Answers below it are dropped, and requests below it are
-//! refused, because they may have been executed.
+//! A *session* is the identity under which a client numbers its requests, over all partitions. Each partition
+//! keeps the answers of those that it has executed. With every request the session sends a watermark: it has
+//! the answers to all requests below. The watermark is replicated in the entries. Answers below it are
+//! dropped, and requests below it are refused, because they may have been executed.
 //!
 //! Only committed answers are kept here. Requests in progress are noted beside them, and forgotten when the
 //! primary steps down, so that a truncated entry leaves no answer behind.
@@ -174,6 +174,7 @@ impl Sessions {
             && let Some(newest) = session.answers.back()
         {
             prefetch_value(oldest);
+            // The slot for the next answer follows the newest one, hence twice the size.
             prefetch_range(std::ptr::from_ref(newest).cast(), 2 * size_of::<KeptAnswer>());
         }
     }
@@ -344,8 +345,8 @@ impl Sessions {
         self.leaving.remove(&session);
     }
 
-    /// Clears the sessions before a learner receives its copy. Those that are `leaving` stay, because only
-    /// this node knows about them, and the copy would not bring them back.
+    /// Clears the sessions before a learner (a new replica) receives its copy. Those that are `leaving` stay,
+    /// because only this node knows about them, and the copy would not bring them back.
     pub(crate) fn reset(&mut self, limits: &Limits) {
         let leaving = std::mem::take(&mut self.leaving);
         *self = Sessions { leaving, ..Sessions::new(limits) };

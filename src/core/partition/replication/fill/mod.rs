@@ -17,7 +17,7 @@
 //!
 //! A learner that has a disk and needs a full copy first gets the older log, onto its disk: see [`shipping`].
 //!
-//! A replica gets at most one fill during the tenure of a primary. A learner that cannot go on is proposed
+//! A replica gets at most one fill while one primary keeps its role. A learner that cannot go on is proposed
 //! for removal, and is replaced by a new replica with another join id. A new primary starts the fill from the
 //! beginning.
 

@@ -1,4 +1,5 @@
-//! State transfer, the learner's side: builds a new replica from the parts of a *fill*.
+//! State transfer, the side of the *learner*, a new replica: builds its state from the parts of a *fill*, the
+//! copy that the primary sends.
 //!
 //! The first part *pins* an entry of the primary's log. From then on, the learner gets two streams at once:
 //! the numbered parts with the primary's state, and the entries after the pinned one. A copied row may
@@ -96,7 +97,8 @@ impl Receiver {
             return Some(Verdict::Taken);
         }
 
-        // `Ended` follows the last rows, so all window states are here now.
+        // `Ended` follows the last rows. So all window states (the summaries behind rolling features) are
+        // here now, and the events that were held back can be added to them.
         if let Part::Ended(_) = part {
             state.window_states.end_copy(&mut state.store);
         }
@@ -138,7 +140,8 @@ impl Receiver {
 
     /// Ends a fill whose checksum has matched.
     fn complete(&mut self, state: &mut ReplicaState) {
-        // The entry of a purge may have overtaken a part with answers, which then still hold erased data.
+        // A purge removes erased data from the kept answers. Its entry may have overtaken a part with
+        // answers, so it is repeated.
         state.sessions.purge(&state.purge, &state.store);
         state.save();
 

@@ -55,7 +55,7 @@ pub(crate) struct Sender {
     retransmissions: u32,
     /// The earliest time to send the next part.
     paused_until_us: u64,
-    /// The learner gets the retained log onto its disk, and needs none in memory.
+    /// Whether the older log is shipped to the learner's disk. The stage `Log` is then left out.
     has_shipped: bool,
     /// The pinned entry, once the learner follows the log from there.
     pub(crate) pinned: Option<Position>,

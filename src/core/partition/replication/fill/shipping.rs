@@ -184,7 +184,7 @@ impl Shipment {
         // The first page of a fill starts a new log, and so does a page after a gap.
         if !is_same_fill || state.persistence.shipped() != Some(after) {
             // A log is whole if it reproduces the rows without a snapshot: it begins with the first entry of
-            // a generation that began empty.
+            // a generation (the time since the partition was created, reset or recovered) that began empty.
             let start = configuration.first_position();
             let is_whole = after == start.seq && configuration.start.inherited.is_none();
             state.persistence.begin_shipment(is_whole.then_some(start), after);

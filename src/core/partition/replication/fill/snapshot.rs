@@ -27,8 +27,8 @@ impl Snapshot {
 impl ReplicaState {
     /// Finishes the fill of a learner, and queues the writes that make its state durable.
     ///
-    /// If the retained log has come with the copy, it duplicates long rows of the store, which are now shared
-    /// again.
+    /// If the retained log (the latest committed entries, in memory) has come with the copy, it holds
+    /// duplicates of the store's long rows. `share_rows` frees those.
     pub(crate) fn save(&mut self) {
         match self.persistence.mode {
             Mode::Volatile => self.log.share_rows(&self.store),

@@ -19,8 +19,8 @@ use crate::partition::{
 };
 
 impl WritePath<'_> {
-    /// Removes the idempotency key from a write that is refused because it has overtaken its predecessor
-    /// (rule 58).
+    /// Removes the idempotency key from a write that is refused because it has overtaken its predecessor, the
+    /// write that its client has told it to follow (rule 58).
     ///
     /// The client sends the write again under the same key, so the refusal must not be recorded. The retries
     /// that wait for this attempt have other predecessors, and are told to try again.
@@ -52,7 +52,8 @@ impl WritePath<'_> {
             outcome.value = output.value;
         }
 
-        // Later rows of the request's batch must not wait for the ranks that it has left unused.
+        // Later rows of the request's batch wait for its *ranks*, its places in their order. So it gives up
+        // those that it has left unused.
         skip_ranks(&mut op.request.ranks, |_| false, self.log.env, effects);
 
         // A missed deadline is final for a session, which gives the request up. A client with an idempotency

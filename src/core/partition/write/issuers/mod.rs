@@ -2,7 +2,8 @@
 //! job.
 //!
 //! Each appends the operation's changes together with its own record of progress: the client's answer, the
-//! source's watermark or the job's position. So no failover can keep the changes and lose that record.
+//! source's last applied offset or the job's last key. So no failover can keep the changes and lose that
+//! record.
 //!
 //! The running batches of sources and jobs are kept here too, because the stages read them. `sweep` and
 //! `record_counts` are parts of a source's batch. New operations are admitted by the

@@ -29,8 +29,8 @@ impl RecordCounts {
         map: &MapView,
         log: &LogWriter<'_>,
     ) {
-        // A snapshot of a table may bring a label that is true, but has no time. The first such label is
-        // reported.
+        // A snapshot of a table may bring a label (a column such as `is_fraud`) that is true, but has no
+        // time. The first such label is reported.
         if record.snapshot.is_some() && self.undated_label.is_none() {
             let row = match changes.first().and_then(Change::row) {
                 Some((table, _, new)) if table == map.map.id => new.cloned(),
@@ -85,8 +85,8 @@ impl RecordCounts {
     /// Counts a record that has found no row, and has created none.
     fn note_miss(&mut self, record: &SourceRecord, map: &MapView) {
         match &record.op {
-            // Markers do not count as records of the source. They stand for a record that `where` has
-            // dropped, or only serve a resync.
+            // Markers do not count as records of the source. They stand for a record that the source's
+            // `where` filter has dropped, or only keep a row while the source reads its whole table again.
             _ if record.is_filtered => self.markers += 1,
             RecordOp::Keep => self.markers += 1,
             RecordOp::Remove => {

@@ -52,7 +52,8 @@ pub(crate) struct Ingestion {
     pub(crate) queued: VecDeque<(ReplyTo, SourceBatch)>,
     /// Whether a record or a batch has ended, which may unblock another batch.
     pub(crate) has_progressed: bool,
-    /// The unfinished sweeps of resyncs, which outlive their batches.
+    /// The unfinished sweeps, which outlive their batches. After a *resync*, in which a source reads its
+    /// whole table again, a sweep removes the rows that are gone from the table.
     pub(crate) sweeps: BTreeMap<SplitId, Sweep>,
 }
 
@@ -240,8 +241,9 @@ impl WritePath<'_> {
         if is_late {
             run.counts.late += 1;
         }
-        // A delete also clears a label such as `loss`. If windows have counted that, it stays, which is
-        // nothing to report.
+        // A record that differs from its stored event in a column that is fixed is reported. A delete is
+        // exempt: it also clears a label such as `loss`, and it is normal that the label stays if windows
+        // have counted it.
         if let Some(column) = differing_column
             && record.op != RecordOp::Remove
         {
@@ -266,7 +268,8 @@ impl WritePath<'_> {
         let record = &run.batch.records[index as usize];
 
         // The record becomes a dead letter, but the upstream table still has its row. So the stored row gets
-        // the new source tag, or a resync would sweep it away (rule 98).
+        // the new source tag, which says that this split has seen it. Otherwise a resync would sweep it away
+        // (rule 98).
         if is_refusal(&error)
             && let Some(source_tag) = run.rules.source_tag(record.split)
             && !Mutant::SweepsRefusedRows.is_on()

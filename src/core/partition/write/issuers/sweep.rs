@@ -17,7 +17,8 @@ use crate::{
     store::{Parts, Record, SourceTag},
 };
 
-/// The work at which a step ends, in rows scanned. A shard is always scanned whole.
+/// The work at which a step ends, in rows scanned. A shard, one piece of the map's table in this partition,
+/// is always scanned whole.
 const STEP_WORK: usize = 2_048;
 /// The work of a removal, in the same unit.
 const REMOVAL_WORK: usize = 16;
@@ -96,5 +97,6 @@ pub(crate) fn keep_row(map: MapId, row: Option<Record>, source_tag: SourceTag) -
     }
 
     let new = Record::new(&Parts { source_tag: Some(source_tag), ..old.parts() });
+    // Like a change of the expiry time, this concerns only the row's metadata, and keeps its version.
     Some(Change::Ttl { map, old, new })
 }

@@ -46,6 +46,7 @@ pub(crate) struct Run {
     pub(crate) state: RunState,
 }
 
+/// Whether a batch may start its next row.
 #[derive(Debug)]
 pub(crate) enum RunState {
     /// The next row may start.

@@ -1,5 +1,5 @@
-//! The machine that runs a compiled program over a batch of rows: its control flow and its faults (evaluation
-//! errors). The module `operations` computes the values.
+//! The machine that runs a program, the register code of SQL expressions, over a batch of rows. This file has
+//! its control flow and its faults (evaluation errors). The module `operations` computes the values.
 //!
 //! Each row of the batch is a *lane*. All jumps go forward, so the machine passes over the code once, in
 //! order, and executes each instruction for the lanes that are *active* at it. A lane that jumps becomes
@@ -137,6 +137,8 @@ impl<'a, const LANES: usize> Machine<'a, LANES> {
     #[inline(always)]
     fn execute(&mut self, instruction: &'a Instruction, handler: HandlerId) {
         match *instruction {
+            // The mask `u64::MAX` selects all active lanes. `Begin` pays for the expression from each row's
+            // budget of work.
             Instruction::Begin(_) if self.is_foreign => self.fail(u64::MAX, Fault::Schema, handler),
             Instruction::Begin(steps) => {
                 let mut exhausted = 0;

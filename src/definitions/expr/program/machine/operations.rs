@@ -1,4 +1,6 @@
-//! The operations of the machine that compute values, for all *lanes* (rows of the batch) that are active.
+//! The operations that compute values in the machine which runs compiled SQL expressions over a batch of
+//! rows. Each row is a *lane*, and an operation applies to the *active* lanes: those that have not jumped
+//! over it.
 //!
 //! An operation on primitive values, such as numbers and bools, is a loop over the bits of its registers. The
 //! others convert the operands of each lane to [`Value`]s. Both kinds call the interpreter's functions, so
@@ -135,7 +137,7 @@ impl<'a, const LANES: usize> Machine<'a, LANES> {
         let right = self.registers.get(right);
         result.present.set(self.active().0 & left.present.get() & right.present.get());
 
-        // Faults are raised after the loop, which keeps the registers borrowed.
+        // The loop keeps the registers borrowed, so its faults are raised afterwards.
         let mut faults = Vec::new();
         for lane in LaneMask(result.present.get()) {
             match integers(op, left.bits[lane].get().cast_signed(), right.bits[lane].get().cast_signed()) {

@@ -36,8 +36,8 @@ const LEAST: usize = 4;
 /// The largest `filters * channels` whose weights the caches supply fast enough: every few tiles read all of
 /// them.
 const MAX_CHANNEL_PAIRS: usize = 1 << 16;
-/// Magnitude limits for weights and for inputs. Above them, intermediate values could overflow although the
-/// result is finite.
+/// The magnitude limits for weights (index 0) and for inputs and biases (index 1). Above them, intermediate
+/// values could overflow although the result is finite.
 const LARGEST: [f32; 2] = [(1_u64 << 32) as f32, (1_u64 << 60) as f32];
 
 /// The largest padded input, in elements, whose buffer is reused between calls.
@@ -166,6 +166,7 @@ impl Tiled {
         }
     }
 
+    /// The weights for the direct kernel, which are packed on first use.
     fn plain(&self) -> &[Block] {
         self.plain.get_or_init(|| blocks(weights(&self.filters), &self.bias, self.lanes, 1))
     }
@@ -197,7 +198,8 @@ impl WithSimd for Convolve<'_> {
         let layout = self.layout;
         let channels = filters.filters.shape[1];
 
-        // The layouts of the input, of the kernel's sums, and of the output.
+        // The layouts of the input, of the kernel's sums, and of the output. `beside` is the number of
+        // channels that are adjacent at each pixel.
         let beside = |is_blocked| if is_blocked { S::F32_LANES } else { 1 };
         let given = layout.input(beside(filters.blocked[0]));
         let sums = layout.output(S::F32_LANES);
