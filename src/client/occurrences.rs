@@ -3,6 +3,8 @@
 //! A node recognises a repeated write by its idempotency key and its row. One call may write a row twice
 //! under the same key, and the second write must not pass for a repeat. So each write carries its
 //! *occurrence*: the number of earlier writes to its row in the call (protocol rule 85).
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::collections::HashMap;
 

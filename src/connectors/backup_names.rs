@@ -3,6 +3,8 @@
 //! Several clusters and schedules may write their backups into one directory. A name therefore carries the
 //! backup's time and a hash of its owner, so that each schedule can find its own old backups, and delete no
 //! others.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_types::Timestamp;
 use xxhash_rust::xxh3::xxh3_64_with_seed;

@@ -6,6 +6,8 @@
 //! time, and is not repeated soon.
 //!
 //! The module reads no clock. Time is counted in steps of 50 ms, which the loop in `election.rs` drives.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use super::check_quorum::SILENT_STEPS;
 

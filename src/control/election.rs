@@ -10,6 +10,8 @@
 //! only with the votes of unverified logs, it first waits for nodes that may have a longer log, and it does
 //! not *stand* (start an election) while another node is known to have committed more than it has (protocol
 //! rule 47).
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

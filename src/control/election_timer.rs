@@ -10,6 +10,8 @@
 //! The timer also keeps what that loop needs to guard against a data directory that was restored from an old
 //! copy: whether a leader has confirmed this node's log since its start (it is then *verified*), the last
 //! commit that others have reported, and the time spent waiting for nodes that may have a longer log.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::time::Duration;
 

@@ -4,6 +4,8 @@
 //!
 //! Both happen when a data directory is copied. Each start of a node gets a higher number, its *incarnation*,
 //! so a process that finds a higher one than its own in the catalog has been replaced.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::future::pending;
 

@@ -3,6 +3,8 @@
 //! Entries are stored as JSON under their index. The vote, the commit index and the last purged entry are
 //! single values ([`Fact`]). Each method does its I/O on a blocking thread, and every write but that of the
 //! commit index is durable when it returns.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{fmt::Debug, io, ops::RangeBounds, sync::Arc};
 

@@ -8,6 +8,8 @@
 //! applies at most once. If a retry is refused after such an attempt, the proposer commits a *withdrawal* of
 //! the id. That returns the response of the earlier attempt if it took effect, and otherwise ensures that it
 //! never will.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{pin::pin, sync::Arc, time::Duration};
 

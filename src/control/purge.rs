@@ -5,6 +5,8 @@
 //! and is identified by a version of the catalog, the replicated metadata. By the time the catalog marks a
 //! purge as *enforced*, the catalog itself no longer has them. Each node then compacts its log into a
 //! snapshot, and rewrites its file, in whose free pages deleted values would stay.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{sync::Arc, time::Duration};
 

@@ -6,6 +6,8 @@
 //! adopts that of the first peer which has one, or else tries to bootstrap one. It then sends a [`Join`] to
 //! the leader, or to its peers in turn while it knows no leader. After each failed attempt it publishes what
 //! it is waiting for.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

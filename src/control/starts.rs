@@ -3,6 +3,8 @@
 //! Each start of a node has a random id, which is saved in the data directory and then recorded in the
 //! replicated catalog. A directory that was copied before the node's last start lacks that id. The leader
 //! notices this when the node joins, and treats the directory's replicas as damaged.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use serde::{Deserialize, Serialize};
 

@@ -3,6 +3,8 @@
 //! TLS has shown only that the peer knows the cluster's secret. The hello adds the version of its protocol,
 //! its identity and its address. A node refuses a peer with an incompatible version, with its own id, or from
 //! another cluster.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_types::{Incarnation, NodeId, codec};
 use serde::{Deserialize, Serialize};

@@ -2,6 +2,8 @@
 //!
 //! The *control group* is the Raft group that replicates the cluster's metadata. A *partition* is a share of
 //! the keys, with a log of entries and a *configuration* that says which nodes hold its replicas.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::fmt;
 

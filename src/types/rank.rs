@@ -3,6 +3,8 @@
 //! Rows of one batch may go to different partitions, yet read the same *window state*, the summary of an
 //! entity's events, such as those of one merchant. Each row carries its rank among them, so that it counts
 //! the rows before it (protocol rule 93).
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use serde::{Deserialize, Serialize};
 

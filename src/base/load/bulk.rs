@@ -6,6 +6,8 @@
 //! The events of one entity, such as the payments of one card, must keep their order too, but do share a
 //! batch. The [`Sequencer`] chains them with tokens: each event names the one before it, and the primary
 //! refuses an event that has overtaken its predecessor (protocol rule 58). Such a row is sent again.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{
     collections::{BTreeSet, HashMap, HashSet},

@@ -12,6 +12,8 @@
 //! over each entity's earlier events, so the load must write them in order. Old rows can be loaded as
 //! *history*, which a later *replay* gives its windows and scores. A *label* is a column whose value becomes
 //! known after the row was scored.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 mod bulk;
 mod pace;

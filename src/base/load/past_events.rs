@@ -4,6 +4,8 @@
 //! when history is replayed. An older event that is loaded afterwards is missing from them (protocol rule
 //! 67). [`PastEvents`] tracks the times of the past events that a load writes. At the end, the load's driver
 //! runs a [`PastEventsCheck`] to find rows that may lack them, and the report warns if there are any.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::sync::Arc;
 

@@ -6,6 +6,8 @@
 //!
 //! The plan also checks or fills in the times of *labels*: columns such as `is_fraud`, whose values become
 //! known only after the row was scored.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{sync::Arc, time::Duration};
 

@@ -4,6 +4,8 @@
 //! different partitions, yet all read the state of one merchant, and each must count those before it in the
 //! batch. So the sender numbers them, and the merchant's partition answers their reads in the order of these
 //! ranks (protocol rule 93).
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_types::{BatchRank, Key, KeyKind, WindowKey};
 

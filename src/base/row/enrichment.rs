@@ -7,6 +7,8 @@
 //!
 //! A section or computed column that is removed from the definition is *retired*: its columns stay, because a
 //! schema never loses one. It is *revived* if it is added again.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{collections::BTreeMap, fmt};
 

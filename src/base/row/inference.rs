@@ -10,6 +10,8 @@
 //!    beyond 2^53.
 //! 4. A column that a model reads as integers is `i64`, so that a fraction is refused instead of truncated.
 //! 5. A column without values has the type that the model reads.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_types::{Error, Result};
 

@@ -4,6 +4,8 @@
 //! Windows (aggregates over earlier rows) may count it only while it was known to be true, so the row also
 //! stores when it changed: the latest change in `is_fraud_at`, and all changes in `is_fraud_changes`
 //! (protocol rule 66). This module parses and checks those times.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_types::{Error, Result, Timestamp, shown_name};
 

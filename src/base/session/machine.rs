@@ -4,6 +4,8 @@
 //! Meanwhile it is in one of three [states](State): queued for a *link* (the connection to one node), sent on
 //! that link, or delayed before a retry. A write also gets a request number, by which the grid recognises its
 //! retries. Replies, timers and broken streams are handled in the sibling modules.
+//!
+//! A `Mutant` is a deliberate fault that only the simulator can switch on.
 
 use std::collections::VecDeque;
 

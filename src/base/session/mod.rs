@@ -14,6 +14,8 @@
 //!
 //! The session does not know how operations and answers are encoded: the client packs frames, the simulator
 //! does not.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 mod limits;
 mod link;

@@ -2,6 +2,8 @@
 //!
 //! A reply names its operation by a *tag*. A refusal such as `overloaded` or `not_primary` is not final: the
 //! operation is sent again after a backoff, under the same request number, as long as its deadline allows.
+//!
+//! A `Mutant` is a deliberate fault that only the simulator can switch on.
 
 use embergrid_types::{Class, Error, ErrorDetail};
 use xxhash_rust::xxh3::xxh3_64_with_seed;

@@ -3,6 +3,8 @@
 //! A stream begins with a [`Hello`], which asks to resume the session, and the node's [`Welcome`]. If the
 //! welcome grants another identity, the grid has lost the session, and with it the answers that make retries
 //! safe. When a stream ends, the operations that were in flight on it are queued again.
+//!
+//! A `Mutant` is a deliberate fault that only the simulator can switch on.
 
 use std::fmt;
 

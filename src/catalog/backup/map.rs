@@ -6,6 +6,8 @@
 //! the model versions that those use. The map may be restored under another name, which [`MapTarget`] gives.
 //! The cluster always assigns new ids, so that nothing meant for a dropped map can reach the restored one.
 //! [`RestoredMap`] translates the ids of the backup to these.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -11,6 +11,8 @@
 //!
 //! [`accounts`] has the users and providers of a backup, and [`map`] the part that is needed to restore a
 //! single map. [`schedule`] defines when the cluster takes backups by itself.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 pub(crate) mod accounts;
 pub(crate) mod map;

@@ -2,6 +2,8 @@
 //!
 //! The catalog records the last complete backup of each schedule. So whichever node a schedule is placed on
 //! can tell when the next one is due, and keeps no state of its own.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -9,6 +9,8 @@
 //! - [`revision_log`] keeps the revisions of a binding: every change of its definition makes a new one.
 //! - [`rollout`] tries a candidate revision beside the stable one, and then promotes it or rolls it back.
 //! - [`shares`] counts outcomes, rules and labels, as a reference for detecting drift.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 pub(crate) mod quantity;
 pub(crate) mod revision_log;

@@ -4,6 +4,8 @@
 //! that already exist, and for the window states (the summaries of each entity's events, from which rolling
 //! features are read). Each function below compares one aspect of the two definitions, and returns `None` if
 //! that aspect is unchanged.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_base::row::{
     Column, Expiry, duration,

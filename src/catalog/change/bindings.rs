@@ -8,6 +8,8 @@
 //!
 //! Only names and score columns are checked here. The rest was checked before the command was proposed, by
 //! compiling the binding.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{collections::BTreeMap, sync::Arc};
 

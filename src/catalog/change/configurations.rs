@@ -11,6 +11,9 @@
 //! the partition may have lost rows. Each step is a compare-and-set: it applies only at the generation and
 //! epoch for which it was decided, and begins the next epoch (protocol rule 1). A step edits a copy, called
 //! `next` throughout, which replaces the configuration only if the step succeeds.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::sync::Arc;
 

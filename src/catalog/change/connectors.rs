@@ -11,6 +11,8 @@
 //!
 //! A [`Change`] holds the response, and whether the catalog's version must increase. A new version makes
 //! every partition *cut over*, that is, adopt the new definitions.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{collections::BTreeSet, sync::Arc};
 

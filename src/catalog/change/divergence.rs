@@ -14,6 +14,8 @@
 //!
 //! The first four steps edit `next`, a copy of the partition's configuration that the caller stores on
 //! success.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::sync::Arc;
 

@@ -8,6 +8,8 @@
 //! (protocol rules 66 to 68).
 //!
 //! `maps` calls this module with the `present` definitions of a map and the `requested` ones of a file.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::collections::BTreeSet;
 

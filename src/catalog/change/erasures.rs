@@ -4,6 +4,9 @@
 //! states (the summaries of their events for rolling features), then the copies of their values in other
 //! rows. Finally the nodes *purge*: they delete the logs and snapshots from before the erasure. `jobs` calls
 //! [`end_stage`] between two stages, and `job_start` uses [`twin`] to recognize a repeated request.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::sync::Arc;
 

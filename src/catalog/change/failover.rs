@@ -8,6 +8,9 @@
 //! The [`Cause`] decides what happens to a partition whose last copy is on the node. A silent node may come
 //! back with its rows, so the partition is only unavailable. It is lost once the node is known to have
 //! restarted without them (protocol rule 6).
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -4,6 +4,8 @@
 //! definition never changes. When a user applies the map's file again, a feature that the file lacks is
 //! *retired*: it keeps its place in the list and its column, and is no longer computed. If a later file has
 //! it again, it is *revived* as a new item at the end of the list (protocol rules 36 and 52).
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_base::row::{
     Schema,

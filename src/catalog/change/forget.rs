@@ -2,6 +2,8 @@
 //!
 //! The cluster then stops counting on the copies of partitions that the node has on its disk. Most of this
 //! file therefore refuses the request where those copies may have writes that no other node has.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::sync::Arc;
 

@@ -8,6 +8,8 @@
 //! Most changes raise only the version of the jobs. Update jobs are the exception: partitions must know
 //! whether such a job runs, so its changes of state raise the catalog's version too. The flag in a [`Change`]
 //! asks for that. The commands carry the time, so that applying them is deterministic.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::sync::Arc;
 

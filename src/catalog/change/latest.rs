@@ -4,6 +4,8 @@
 //! Users do not define a latest map directly. The table `[rolling.latest]` of the parent creates and extends
 //! it, in the same command. Declaration and map exist together or not at all, so a latest map never misses an
 //! event.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::sync::Arc;
 

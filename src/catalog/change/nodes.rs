@@ -7,6 +7,9 @@
 //! These commands raise the placement version rather than the catalog's, so most return `false` beside their
 //! response. `failover` works out what a failure or a restart means for the node's partitions. In this file,
 //! `held` is the configuration of a partition: which nodes hold it, and in which roles.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::{collections::BTreeSet, sync::Arc};
 

@@ -13,6 +13,9 @@
 //!
 //! `held` is the configuration of a partition. Its *in-sync* and *eligible* replicas have every committed
 //! entry, and its *learners* are still receiving their copies.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::sync::Arc;
 

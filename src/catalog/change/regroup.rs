@@ -6,6 +6,8 @@
 //! This takes two steps. `embergrid cluster force-new` calls [`Catalog::regroup`] on the catalog of the
 //! surviving node. When that node starts and reports its disk, [`skip_versions`] does the same for the
 //! counters of the partitions.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::sync::Arc;
 

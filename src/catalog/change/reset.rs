@@ -3,6 +3,8 @@
 //! A partition is *lost* when no replica with all its committed entries is left. It then serves nothing until
 //! an operator accepts the loss (protocol rule 6). A reset begins a new *generation* of the partition: from
 //! the best older copy that a running node keeps on disk, or else empty.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{collections::BTreeSet, sync::Arc};
 

@@ -4,6 +4,9 @@
 //! rows on disk can announce a restart instead. It then only hands over its primaries, and the cluster waits
 //! for it without moving any replica. The cluster waits for one node at a time, which `Catalog::restart`
 //! names.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_types::NodeId;

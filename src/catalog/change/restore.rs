@@ -7,6 +7,8 @@
 //!
 //! While a restore is open, `Catalog::restoring` is set and the definitions are frozen. `restore_map` has the
 //! variant that restores a single map into a running cluster.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -6,6 +6,8 @@
 //! the backup into the new ones.
 //!
 //! `restore` calls this module for the steps that differ from the restore of a whole backup.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{collections::BTreeMap, sync::Arc};
 

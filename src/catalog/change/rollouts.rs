@@ -9,6 +9,9 @@
 //! Users drive these steps by hand, or start a *guarded* rollout. In that case the control leader judges each
 //! step by the limits in the binding's `[rollout]`, and proposes a verdict, which raises the percentage,
 //! promotes the candidate or rolls it back. Every step is recorded in the binding's revision log.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::sync::Arc;
 

@@ -2,6 +2,9 @@
 //!
 //! A session id identifies a client's writes across retries, so none may be given out twice. Each node gets a
 //! block in advance, and can then open sessions without asking the control group (protocol rule 11).
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_types::{Error, SessionId};

@@ -5,6 +5,9 @@
 //!
 //! A *draining* node gives up its partitions before it stops. The *staying* nodes are those that may get
 //! replicas: they are up, not draining, and have no disk or link fault.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::collections::BTreeSet;
 

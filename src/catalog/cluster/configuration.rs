@@ -11,6 +11,9 @@
 //!
 //! The control leader's supervisor and the partition's own replicas propose [`Step`]s. A step applies only to
 //! the epoch for which it was decided, so a proposal that rests on an outdated configuration is refused.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_types::{Epoch, Generation, JoinId, NodeId, PartitionId, Position, SupervisorTerm};

@@ -2,6 +2,8 @@
 //!
 //! A starting node sends its [`Inventory`] to the control group. A replica that still has every entry that it
 //! acknowledged stays in its partition's in-sync set, and any other leaves it (protocol rule 39).
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::collections::BTreeMap;
 

@@ -3,6 +3,8 @@
 //! Each node registers the [`Format`] of its release when it starts. The control leader activates the next
 //! format once all nodes have it. Until then, no node may propose a command that the older release could not
 //! decode.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::fmt;
 

@@ -4,6 +4,8 @@
 //! entry, and an *eligible* one has left that set but lacks nothing. Each added replica gets a unique *join
 //! id*. The *epoch* counts the changes of a configuration, the *tenure* counts its primaries, and the
 //! *generation* rises when rows may have been lost.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::collections::BTreeSet;
 

@@ -3,6 +3,8 @@
 //!
 //! To *drain* a member is to move its partitions to other nodes. That happens before it is stopped, or
 //! because of a *bad link*: it and another live node cannot reach each other.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::collections::BTreeSet;
 

@@ -3,6 +3,9 @@
 //!
 //! A partition's *in-sync* replicas are those that have every committed entry. Two live nodes that cannot
 //! reach each other have a *bad link*, and one of them is *drained*: its partitions move elsewhere.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -8,6 +8,8 @@
 //! A primary that has restarted from disk is *unverified* until it has compared its log with the other
 //! copies. If it gives up waiting for one, it has *waived* that copy, which may later turn out to have
 //! committed entries that the partition lacks: a [`Divergence`].
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::collections::BTreeMap;
 

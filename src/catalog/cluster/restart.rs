@@ -4,6 +4,9 @@
 //! The node hands over its primaries and leaves the in-sync sets (the replicas that every commit waits for),
 //! but keeps its copies on disk. Its place in each partition is reserved, so that it only has to catch up
 //! when it is back.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_types::{Incarnation, NodeId};

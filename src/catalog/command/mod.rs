@@ -6,6 +6,8 @@
 //!
 //! Commands about a node name its *incarnation*, the number of its start, so that a late one cannot affect a
 //! node that has restarted since.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 pub(crate) mod submission;
 

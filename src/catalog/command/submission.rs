@@ -7,6 +7,8 @@
 //!
 //! The cache is bounded. An id therefore names a log index from before its first attempt, which shows whether
 //! its response may have been evicted. Such a retry is refused rather than applied twice.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{collections::VecDeque, fmt};
 

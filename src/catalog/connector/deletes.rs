@@ -4,6 +4,8 @@
 //! A *state map* mirrors its upstream, so the row is removed. An *event map* records what has happened, and a
 //! source never removes an event from it. There, a delete can at most change labels: the columns whose values
 //! become known after the event, such as a chargeback.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_api::resource::source::{SourceSpec, Tombstones, WriteMode};
 

@@ -10,6 +10,8 @@
 //!
 //! A partition begins a new *generation* when it may have lost rows, and watermarks with them. So a source
 //! records the generations whose watermarks it trusts.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 pub(crate) mod command;
 pub(crate) mod deletes;

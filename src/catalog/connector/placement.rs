@@ -6,6 +6,8 @@
 //! Every connector, and every split of a Kafka source, has a *home partition* and runs on the node of its
 //! primary. So it fails over and is rebalanced with that partition. Splits that are merged by event time
 //! share the home partition of their source.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_api::resource::{
     connection::{ConnectionSpec, FilesConnection},

@@ -4,6 +4,8 @@
 //! which is wrong for a record from the past. And an *event map*, whose rows are fixed by their first write,
 //! recognizes a repeated record only while its row exists. After the row has expired, the record counts twice
 //! in *rolling features*, the aggregates over an entity's earlier events.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_api::resource::{
     connection::ConnectionSpec,

@@ -4,6 +4,8 @@
 //! A *backfill* is the job that computes features from the stored rows, which it reads once. If it ran while
 //! a source is still loading them, or filling in a new column, the features would lack those values for good.
 //! So the catalog knows how far each source has come, and backfills wait for it.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::sync::Arc;
 

@@ -12,6 +12,8 @@
 //!
 //! Two kinds of job have a module for their own state: [`verification`] has the findings and the schedule of
 //! verifications, and [`rebuild_scope`] selects the window states that a rebuild replaces.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 pub(crate) mod rebuild_scope;
 pub(crate) mod verification;

@@ -2,6 +2,8 @@
 //!
 //! A *window state* is the stored summary of one entity's events, such as a card's payments, from which its
 //! rolling features are read. A *rebuild* is the job that computes such states again from the rows.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::collections::BTreeSet;
 

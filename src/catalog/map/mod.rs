@@ -8,6 +8,8 @@
 //! Two operations on the rows of a map also keep state in the catalog. [`processor`] has the entry
 //! processors, which are WebAssembly modules that change a row in place. [`purge`] tracks the removal of
 //! erased rows and dropped maps from the logs and snapshots of all nodes.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 pub(crate) mod processor;
 pub(crate) mod purge;

@@ -6,6 +6,8 @@
 //!
 //! A purge is named by the catalog version that begins it. Every log entry carries its catalog version, so
 //! that one number divides the logs of all partitions.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{collections::BTreeMap, sync::Arc};
 

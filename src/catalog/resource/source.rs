@@ -7,6 +7,8 @@
 //! Several checks depend on the kind of map. In a *state map*, every write replaces the row. In an *event
 //! map*, the first write fixes the row, and later ones change only its *labels*, the columns whose values
 //! become known afterwards.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -3,6 +3,9 @@
 //! Heartbeats report whether a disk is full or hangs. Such a disk blocks the writes of every partition that
 //! has an in-sync replica on it, because a commit needs all of them. If the fault lasts, the node leaves its
 //! partitions as if it had failed. It stays up, and returns once its disk has been healthy for a while.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_types::NodeId;

@@ -10,6 +10,8 @@
 //!   fault of the others. All timeouts then start over.
 //!
 //! Times are microseconds on this node's monotonic clock. An *incarnation* is one start of a node.
+//!
+//! A `Mutant` is a deliberate fault that only the simulator can switch on.
 
 use std::collections::BTreeMap;
 

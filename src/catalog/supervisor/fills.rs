@@ -2,6 +2,8 @@
 //!
 //! The control leader adds a *learner* to each such partition: an empty replica that the primary *fills* with
 //! a copy of its state, and then admits to the in-sync set (protocol rule 17).
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use super::{LeaderEnv, transfer_budget::TransferBudget};
 use crate::cluster::configuration::{ConfigurationChange, Step};

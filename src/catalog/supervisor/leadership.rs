@@ -10,6 +10,9 @@
 //! new leader first raises the *term* in the catalog, which voids the promotions that earlier leaders still
 //! have in flight. It promotes only after all leases of earlier terms have run out, and grants no lease to a
 //! node while it is replacing that node.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::collections::BTreeSet;
 

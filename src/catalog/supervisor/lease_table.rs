@@ -7,6 +7,9 @@
 //!
 //! The table also remembers the last grant to each node, because the node may be replaced only when that has
 //! run out.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::collections::{BTreeMap, BTreeSet};
 

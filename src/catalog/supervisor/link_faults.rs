@@ -6,6 +6,9 @@
 //! links, such a set of nodes is a *vertex cover*, and the leader looks for the cheapest one. It then
 //! approaches that set one command at a time: first the nodes return that are no longer in it, and then the
 //! missing ones are drained.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::collections::{BTreeMap, BTreeSet};
 

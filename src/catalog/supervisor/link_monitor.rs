@@ -12,6 +12,8 @@
 //! as in BGP's route flap damping (RFC 2439).
 //!
 //! Every node runs a monitor, so that a new control leader knows the history of each link.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

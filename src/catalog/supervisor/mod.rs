@@ -13,6 +13,9 @@
 //! sole holder is replaced, by [`Step::Promote`](crate::cluster::configuration::Step::Promote), only after
 //! all leases of earlier terms and of this one have run out. A promotion from another term is refused,
 //! however late it is applied. So nobody has to know when exactly a leader was deposed.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 mod disks;
 mod failure_detector;

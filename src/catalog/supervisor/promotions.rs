@@ -4,6 +4,8 @@
 //! set, but lacks nothing, because nothing could commit since (protocol rule 4). It can therefore become the
 //! primary without a loss. But the old primary may be alive and merely cut off from the control leader, and
 //! may still serve under a lease from it. So the promotion waits until that lease has run out (rule 14).
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

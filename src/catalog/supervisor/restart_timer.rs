@@ -2,6 +2,8 @@
 //!
 //! While a node restarts, the cluster waits for it instead of copying its replicas elsewhere. The control
 //! leader asks this timer when to stop waiting.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use super::LeaderEnv;
 use crate::{cluster::restart::Restart, state::Catalog};

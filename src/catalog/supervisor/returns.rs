@@ -4,6 +4,8 @@
 //! for), for example by a failure, and still has its copy on disk. When it is back, the control leader adds
 //! it as a learner, a replica that is catching up. It is sent only the entries that it has missed, so returns
 //! come before every full copy and every move.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_types::NodeId;
 

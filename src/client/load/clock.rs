@@ -3,6 +3,8 @@
 //! The rows of a batch share one *admission time*, the cluster time at which the grid came to know them
 //! (protocol rule 67). They go to several nodes, so the loader sets that time, from a reading of one node's
 //! clock.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::time::Duration;
 

@@ -5,6 +5,8 @@
 //! merchant's *window state*, the stored summary of its events, in any order. So the client finds the window
 //! states of each row, and gives the row its *rank* among those of the batch that share each state. The nodes
 //! make a row wait for those of lower rank.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::time::Duration;
 

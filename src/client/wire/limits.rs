@@ -1,4 +1,6 @@
 //! Limits shared by client and server.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 /// The maximum message size, in bytes, unless configured otherwise.
 pub const MAX_FRAME_BYTES: usize = 4 << 20;

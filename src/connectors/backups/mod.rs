@@ -7,6 +7,8 @@
 //! A node deletes only after its own backup is complete and recorded, and only backups that began earlier. So
 //! two nodes that both believe that they have the schedule take one backup too many, and lose none (protocol
 //! rule 103).
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 mod archive;
 

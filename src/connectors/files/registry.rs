@@ -9,6 +9,8 @@
 //!
 //! A new task rebuilds the registry from both. [`Registry::checkpoint`] gives the changes that keep the
 //! catalog up to date.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -23,6 +23,8 @@
 //!   another node.
 //! - **Lag** is the time since the sink last had every change committed, less the target's `max_age`. It
 //!   grows while the target is down, and while a partition cannot be read.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 mod batch;
 mod letter;

@@ -7,6 +7,8 @@
 //!
 //! The catalog cannot tell this from the spec. A label reads the column of its own name unless the spec says
 //! otherwise, and only the running task finds out whether the table has such a column.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{collections::BTreeSet, time::Duration};
 

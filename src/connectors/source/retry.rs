@@ -11,6 +11,8 @@
 //! 3. Write the record on the condition that the row is unchanged, and start over if it has changed.
 //!
 //! The caller, in `dead_letters::retry`, selects and orders the letters, and handles their outcomes.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::collections::BTreeMap;
 

@@ -7,6 +7,8 @@
 //!
 //! Each partition stores a *watermark* for the split, the last offset that it has applied, and skips any
 //! record up to there. So reading resumes after the least watermark, and no record is applied twice.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::sync::Arc;
 

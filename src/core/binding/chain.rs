@@ -5,6 +5,8 @@
 //! *stages*: first those of the bindings that read no score, then those that read only these, and so on
 //! (protocol rule 102). This module sorts the bindings into that order, and refuses a chain in which a score
 //! would not be there in time.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::sync::Arc;
 

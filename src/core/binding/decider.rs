@@ -12,6 +12,8 @@
 //!
 //! So each rule has two possible decisions. They are numbered: `2 * n` if rule `n` matches, `2 * n + 1` if it
 //! falls back, and the last number for `otherwise`. The compiled program returns that number.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{collections::BTreeSet, ops::RangeInclusive, sync::Arc};
 

@@ -5,6 +5,8 @@
 //! scores, such as other outputs or another expression for a feature, gives the binding a new id. Rows are
 //! not scored again for that: a score is kept until a write changes one of its inputs (protocol rule 57). So
 //! a binding remembers, for each of its former ids, the columns that it has read and written.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_base::row::Schema;
 use embergrid_catalog::FormerBinding;

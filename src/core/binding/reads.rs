@@ -4,6 +4,8 @@
 //! A write keeps a row's score unless it changes one of these columns (protocol rule 57). A score outlives
 //! the model version that computed it, and versions may have different features. So the set records, for each
 //! column, the versions that read it.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::ops::RangeInclusive;
 

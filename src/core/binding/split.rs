@@ -5,6 +5,8 @@
 //! The split is by *entity*, such as a customer, so that all rows of one entity are treated alike. The
 //! candidate serves an entity if its hash is below the canary's percentage. That needs no state, gives the
 //! same answer on every node, and raising the percentage only adds entities (protocol rule 80).
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_api::resource::rollout::Percent;
 use embergrid_base::row::{Kind, RowRef, Scalar};

@@ -27,6 +27,9 @@
 //!   confirmed the latest attempt.
 //! - In an idle subscription, the work for a heartbeat and for a check does not depend on the number of
 //!   parts.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 mod loans;
 mod part;

@@ -9,6 +9,8 @@
 //! Every second read is for the oldest position, so that subscribers which are further behind reach the
 //! others, and share their pages from then on. The reads in between visit all positions round robin, so that
 //! the others do not starve meanwhile.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{collections::BTreeMap, sync::Arc};
 

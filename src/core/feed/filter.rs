@@ -5,6 +5,8 @@
 //! 50 is `Removed`.
 //!
 //! A filter is compiled for one schema of its map, so it also has to follow the changes of the catalog.
+//!
+//! A `Mutant` is a deliberate fault that only the simulator can switch on.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_definitions::expr::StepBudget;

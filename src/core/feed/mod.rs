@@ -26,6 +26,8 @@
 //! - For a subscriber that lacks credits, the feed keeps at most the rows of one scanned shard.
 //! - Predicates are evaluated on the thread that writes rows. So the feed works in time slices with a budget
 //!   of *steps*, each about a nanosecond of work, and leaves the rest for the next slice.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 mod backlog;
 mod event;

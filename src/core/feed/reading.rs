@@ -4,6 +4,8 @@
 //! used up, or the feed's time slice has spent its budget of *steps*, each about a nanosecond of work. The
 //! events of one entry always go into the same message, because a subscriber's position can only lie between
 //! two entries.
+//!
+//! A `Mutant` is a deliberate fault that only the simulator can switch on.
 
 use std::mem;
 

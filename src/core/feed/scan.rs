@@ -3,6 +3,8 @@
 //! The store is scanned one shard at a time, and only when the subscriber has read the whole log. So the rows
 //! of a shard show exactly the entries that were read before its scan. A change that is read later is sent if
 //! its shard has been scanned. Otherwise it is left out, because the scan of that shard will show it.
+//!
+//! A `Mutant` is a deliberate fault that only the simulator can switch on.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_types::{Error, MapId, Position};

@@ -10,6 +10,9 @@
 //! costs some, and the subscriber returns the used ones when it is asked to. A row or entry that costs more
 //! than the whole window needs a *loan*: the feed asks for the missing credits with [`Message::Blocked`], and
 //! gives back those that it does not spend with [`Message::Unused`].
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::{mem, vec};
 

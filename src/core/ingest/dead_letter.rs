@@ -7,6 +7,8 @@
 //!
 //! Users may also write to that map, so a retry cannot trust its rows. Each letter therefore has an
 //! [`Envelope`] with the data for its retry, and is *sealed* by a MAC under the connector's key.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use bytes::Bytes;
 use embergrid_base::{

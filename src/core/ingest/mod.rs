@@ -12,6 +12,8 @@
 //! - [`SinkWriter`] decides where a sink resumes, and when it commits.
 //! - A [`DeadLetter`] keeps a record that was given up, and [`Retry`] decides whether it may still be written
 //!   later.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 mod dead_letter;
 mod merge;

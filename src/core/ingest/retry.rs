@@ -8,6 +8,9 @@
 //! A key without a row is the harder case. A later record may have written the row, which was then removed,
 //! erased or has expired, and none of that leaves a trace. Writing the letter would bring the row back. So
 //! each letter is stored with a [`Postmark`], and a retry compares that with the present one.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use embergrid_base::{
     mutant::Mutant,

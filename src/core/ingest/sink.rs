@@ -11,6 +11,8 @@
 //!
 //! A subscription that falls behind the retained log has an *overrun*: it misses changes, and can go on only
 //! with a *snapshot* of the present rows. So even a sink without rows stores its token regularly.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_api::resource::sink::OnOverrun;
 use embergrid_catalog::{Checkpoint, Sink, SinkStart};

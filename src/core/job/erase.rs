@@ -14,6 +14,9 @@
 //! Each stage ends in all partitions before the next begins. A stage accesses one partition through a
 //! [`Target`], and waits for conditions at its primary with *barriers*. The [`Eraser`] recognizes the
 //! entities' rows and values.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::{future::ready, sync::Arc, time::Duration};
 

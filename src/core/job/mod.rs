@@ -10,6 +10,8 @@
 //! world only through a [`Host`], and does a bounded amount of work between two polls. A node polls it on the
 //! score pool, and the simulator in its event loop. Every stage is idempotent, so a pass may be dropped at
 //! any time.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 mod erase;
 mod host;

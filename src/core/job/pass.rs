@@ -11,6 +11,8 @@
 //! - A `conflict` means that what the pass has read is outdated, for example because the primary has moved or
 //!   the map has changed. The node drops the pass and starts another.
 //! - Any other error pauses the job.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{future::ready, sync::Arc, time::Duration};
 

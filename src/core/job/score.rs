@@ -9,6 +9,9 @@
 //! A row's *lineage* records where each of its scores comes from, and names the job. So a pass (one attempt
 //! at the stage) that starts over skips the rows that are done. If the model cannot take a row, the lineage
 //! records a *refusal* instead.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::{future::ready, sync::Arc};
 

@@ -12,6 +12,9 @@
 //! - Those of *sections*, the windows of other entities, may be in any partition. Each row sends its events
 //!   to them through the partition's *outbox*, a queue of events to deliver. The same log entry records in
 //!   the row that it has done so, so an attempt that starts over sends no event twice.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use embergrid_base::{
     mutant::Mutant,

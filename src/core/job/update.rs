@@ -6,6 +6,8 @@
 //! primary. The primary writes each row as it would for a client, and the same log entry stores the key as
 //! the job's *position*. A pass (one attempt at the stage) that starts over, here or at the next primary,
 //! continues after that position.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_catalog::JobPart;
 use embergrid_types::{Key, Result};

@@ -7,6 +7,8 @@
 //! `where`. So an update can make a row enter or leave the map, as it does under a row filter of PostgreSQL's
 //! publications. An *event map* keeps every row that has entered it, and its rolling features count each as
 //! an event. Only its labels (the columns whose values become known later) follow the table.
+//!
+//! A `Mutant` is a deliberate fault that only the simulator can switch on.
 
 use std::sync::atomic::Ordering::Relaxed;
 

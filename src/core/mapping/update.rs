@@ -13,6 +13,8 @@
 //!
 //! A change need not disclose the old row. Throughout this file, `had_passed` says whether the old row passed
 //! `where`, and is `None` if that is unknown.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_catalog::DeleteEffect;
 use embergrid_types::Result;

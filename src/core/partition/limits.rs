@@ -3,6 +3,8 @@
 //! [`Limits`] are settings, and apply to the queues and caches of a partition. [`KeyLimit`] changes at run
 //! time: it tells the primaries of a node how much memory is left for the answers that they keep under
 //! idempotency keys.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_types::{Error, ErrorDetail, KeyUser, NodeId, PartitionId};
 

@@ -3,6 +3,8 @@
 //! A lookup copies columns of another map's row into the row that is written, so a short request can grow
 //! into a long row. The write reserves that memory before it fetches the values. The node's budget implements
 //! the trait.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{any::Any, fmt::Debug};
 

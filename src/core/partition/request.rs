@@ -3,6 +3,8 @@
 //! The node builds a [`Request`] for each operation of a client, and posts it to the primary of the key's
 //! partition. The primary replies with an [`Outcome`] or an error. The records of source connectors and the
 //! rows of update jobs become requests too, inside the primary.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::sync::Arc;
 

@@ -3,6 +3,8 @@
 //! A primary sends heartbeats to the other replicas of its partition. With its answer, a replica grants a
 //! *lease*: it promises not to take over for a while, and the primary serves only while it holds these
 //! promises.
+//!
+//! A `Mutant` is a deliberate fault that only the simulator can switch on.
 
 use embergrid_base::mutant::Mutant;
 

@@ -4,6 +4,8 @@
 //! table differs between replicas, so the rows are sorted into an order that depends on nothing but their
 //! keys. The last key of a page is then a valid position on every replica, and a row that exists throughout
 //! is read exactly once (protocol rules 83 and 84).
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::vec;
 

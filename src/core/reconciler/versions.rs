@@ -9,6 +9,8 @@
 //! The earlier records are rewritten and not merged away, so that no offset depends on what was held. To
 //! bound the memory, a large transaction is released in parts, and its rows may then show intermediate
 //! values.
+//!
+//! A `Mutant` is a deliberate fault that only the simulator can switch on.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_types::{Key, Offset};

@@ -19,6 +19,8 @@
 //! - The manifest names every file that recovery needs, and the watermark the end of the log. So recovery
 //!   notices a file that is missing, truncated or an old copy.
 //! - A failed sync is never retried: the system may have dropped the pages. Nothing is acknowledged after it.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 mod chain;
 mod disk;

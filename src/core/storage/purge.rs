@@ -11,6 +11,8 @@
 //! The manifest, which lists the files, records the age of each file's contents as a catalog version. All
 //! work follows from comparing that with the catalog, so a purge needs no record of its progress, and goes on
 //! after a restart.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::io;
 

@@ -9,6 +9,9 @@
 //! No file is changed until the control group (the Raft group that keeps the cluster's metadata) has recorded
 //! the result, so a crash during a recovery leads to the same recovery again. The records themselves are
 //! applied in `redo.rs`.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -8,6 +8,9 @@
 //! Damage does not stop the pass. It is noted with the address at which it ends. If a replica's chain goes on
 //! after that address, or its snapshot was taken later, the replica needs nothing from the damaged part, and
 //! is intact. All others are reported as damaged (protocol rules 39 and 45).
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

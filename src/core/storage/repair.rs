@@ -4,6 +4,8 @@
 //! Nothing is lost at that moment, because the rows are in memory, but the next start would find damage. So
 //! the directory is compared with the manifest, its list of the required files, at regular intervals. Every
 //! partition that needs a lost file gets a new snapshot, after which recovery no longer needs that file.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

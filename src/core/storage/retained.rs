@@ -4,6 +4,8 @@
 //! The records of a partition are linked backwards only, and a sparse index has the addresses of some of
 //! them. So a range is read in *spans*: each starts at the next point of the index, and follows the links
 //! back to the entry that is wanted first.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::sync::Arc;
 

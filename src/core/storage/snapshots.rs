@@ -7,6 +7,9 @@
 //! A snapshot file has a [`Head`], followed by the same [`Part`]s that a primary sends to fill a new replica.
 //! It is written under a temporary name. It counts only when it and the log before it are synced, and only
 //! then is that part of the log released.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::{io, sync::Arc};
 

@@ -5,6 +5,9 @@
 //!
 //! The file is overwritten in place, and no write of a row waits for it. That is safe, because a watermark
 //! that is old, torn or missing only proves less.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::io;
 

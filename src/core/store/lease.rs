@@ -4,6 +4,8 @@
 //! takes over. The store's writer publishes here when that lease ends. It makes a new [`Lease`] for each
 //! *tenure*, an uninterrupted period in which its replica is the primary. A join id and an epoch identify the
 //! tenure.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 

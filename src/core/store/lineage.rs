@@ -19,6 +19,8 @@
 //! Notes hold the rare fields, so that most rows do not pay for them. The note of a refusal is its reason.
 //! The note of a score has [`Lineage::kept_from`] (8) and then [`Lineage::owed_reasons`] (4), each only if it
 //! is set.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 #![deny(clippy::indexing_slicing)]
 

@@ -6,6 +6,8 @@
 //!
 //! The middle changes too, for example when one target is down and the delivered events behind its own are
 //! removed one by one. The queue is therefore a deque of short sorted segments, and not one long array.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{collections::VecDeque, mem};
 

@@ -11,6 +11,9 @@
 //!
 //! [`Reader::read`] does both. [`Reader::scan`], [`Reader::len`] and [`Reader::bytes`] do neither, so a
 //! caller that serves their results to a client adds the checks itself.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::sync::Arc;
 

@@ -13,6 +13,8 @@
 //! Both forms keep only the low bits of their numbers, which therefore wrap around. They are compared by
 //! serial number arithmetic (RFC 1982): a number is earlier than those that are less than half the range
 //! ahead of it.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_types::{ConnectorId, SplitId};
 

@@ -4,6 +4,8 @@
 //! Only the primary does that work, but every replica maintains the summary with each change. So a replica
 //! that takes over can serve at once, without visiting its rows first. The summary tells it which shards it
 //! has to scan, and when (protocol rules 23 and 24).
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 

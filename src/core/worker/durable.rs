@@ -7,6 +7,8 @@
 //! at the start or left by a removed replica. While the catalog lists the node as a *former holder* of the
 //! partition, such a copy may save a full transfer when the node returns, or be the newest one that is left
 //! (protocol rules 40 and 41). Afterwards it is discarded.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::sync::Arc;
 

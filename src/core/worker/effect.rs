@@ -1,5 +1,7 @@
 //! The output of a worker. A worker does no I/O and runs no model: it returns [`Effect`]s, which the node's
 //! runtime or the simulator carries out. Some have a result, which comes back as an [`Input`](super::Input).
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::sync::Arc;
 

@@ -9,6 +9,8 @@
 //! That connection may stall for longer than a read can wait: TCP can need 200 ms to repair one lost packet.
 //! So once an exchange has had to be repeated, both nodes take a *detour*, and use the separate connection of
 //! [`Traffic::Replication`] for a while. So does a node whose link to the other has timed out.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::mem;
 

@@ -5,6 +5,8 @@
 //! [`MemoryPool`] for all its workers. A cache takes every write. At the end of the tick, the worker evicts
 //! what the node holds beyond its share. It begins with the partition that has most of the cache, because
 //! evicting from all partitions alike would empty the small ones if keys are skewed.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::cmp::Reverse;
 

@@ -7,6 +7,8 @@
 //!
 //! A full node has one of two policies. With [`WhenFull::Evict`], writes go on, because evictions from caches
 //! keep up with them (see `eviction.rs`). With [`WhenFull::Refuse`], writes that add bytes are refused.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

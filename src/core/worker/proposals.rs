@@ -7,6 +7,8 @@
 //!
 //! A refusal goes back once for each copy. A primary counts its copies, and knows that a change will never
 //! take effect only when all of them are refused (protocol rule 2).
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::collections::{BTreeMap, HashMap};
 

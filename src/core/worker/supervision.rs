@@ -9,6 +9,8 @@
 //! does, in answer to a heartbeat (protocol rule 14). Such a [`Grant`] counts only together with the
 //! placement by which it was made. So the effects come in an order in which the workers hear of the placement
 //! first.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

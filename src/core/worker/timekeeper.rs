@@ -9,6 +9,9 @@
 //! If most clocks agree with their median, the node follows them. Otherwise it keeps its offset, which is
 //! called *holdover*. A node that has just started, and finds neither a majority nor a node that knows the
 //! time, does not know the time either.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::collections::BTreeMap;
 

@@ -9,6 +9,8 @@
 //! The hidden column [`LABELS_ADMITTED`] therefore has the admission time of each change, as JSON and in
 //! microseconds: `{"is_fraud":[1772960400000000]}`. A live write gets the present. A row of *history*, an old
 //! row that is loaded from a file, may state these times itself.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::collections::BTreeMap;
 

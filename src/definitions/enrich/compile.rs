@@ -11,6 +11,8 @@
 //!   filled its own columns. So they read only what clients write.
 //!
 //! A section or a feature that the user has removed is *retired*, and keeps its place in the definition.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::sync::Arc;
 

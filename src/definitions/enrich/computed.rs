@@ -8,6 +8,9 @@
 //! more. Its column is flagged as *missing* instead. Unlike a null, that says that a value should be there
 //! and could not be had, which makes decision rules fall back. The flag spreads to every computed column that
 //! reads a missing value.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::{collections::BTreeSet, slice};
 

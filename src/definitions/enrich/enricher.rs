@@ -6,6 +6,8 @@
 //!
 //! Sections and features can be added to a map that already has rows. Each row therefore stores its
 //! [`Progress`], from which a backfill job knows what the row still lacks.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{ops::Range, sync::Arc};
 

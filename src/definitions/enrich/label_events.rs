@@ -13,6 +13,9 @@
 //!
 //! A *series* is one aggregated value of a section's windows. One that was added after a row was written gets
 //! that row's labels from the first stage of a backfill, the *seed*, and not from writes.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -6,6 +6,8 @@
 //! A `bool` label is *dated*. Beside its value, it has a column `NAME_at` with the time of its latest change,
 //! and a column `NAME_changes` with the times of all. A written value of such a label is a *report*, which
 //! [`Rewrite::report`] compares with those times. Labels of other types, such as a `loss`, have no times.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_base::row::{
     Editor, RowRef, Scalar,

@@ -19,6 +19,8 @@
 //!    to count, and [`Section::key`] gives the key of the record that each section reads.
 //! 3. [`Section::read`] runs at the partition of each such record, and turns it into column values.
 //! 4. [`ComputedColumns::apply`] evaluates the computed columns over all of that.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 mod admissions;
 mod columns;

@@ -12,6 +12,8 @@
 //! - a repeat, which leaves the times as they are;
 //! - outdated, because the label has changed since;
 //! - a contradiction of the stored times, which is an error.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_base::row::{
     Kind, RowRef,

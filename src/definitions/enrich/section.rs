@@ -10,6 +10,8 @@
 //!
 //! A *series* is the part of a window state that covers one aggregated value. Series are ordered by the
 //! schema that added them.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{ops::Range, sync::Arc};
 

@@ -4,6 +4,8 @@
 //! [`Subjects`] holds their hashes, which is all that the cluster's catalog learns of them. From those, an
 //! [`Eraser`] recognizes the entities' rows, their window states (the stored summaries behind rolling
 //! features), and the copies of their values in other rows.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 mod eraser;
 mod subjects;

@@ -3,6 +3,8 @@
 //! A job that computes rolling features from the stored rows (a *backfill*) cannot count the events of
 //! expired rows. So a value whose window reaches back to the horizon is missing: it might be too low.
 //! Features over the same value share a *series*, which is backfilled as a whole.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{collections::BTreeMap, ops::Range};
 

@@ -24,6 +24,8 @@
 //!
 //! Events and window states are packed bytes, which are read in place. Truncated bytes read as if the data
 //! ended earlier.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 mod bound;
 mod compile;

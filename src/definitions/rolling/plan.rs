@@ -11,6 +11,8 @@
 //! job that computes them from the stored rows, so reads take the number of leading series that are `ready`.
 //! A *retired* feature was removed from the definition, and keeps only its column. The *lateness* is how far
 //! an event may be behind its entity's newest one and still get features.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{ops::Range, sync::Arc};
 

@@ -14,6 +14,8 @@
 //! sample       the length of the provenance (LEB128), the provenance, the value;
 //!              nothing once it is erased
 //! ```
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_base::row::{
     Column, Kind, PROVENANCE_PREFIX, RowRef, Scalar, Schema,

@@ -6,6 +6,8 @@
 //! keeps all events that a late one can still fall between, and `n` before those. If they are too many, a
 //! *gap* marker takes the place of the oldest. A sequence that reaches the gap is missing: it is never
 //! shortened, or filled with other events.
+//!
+//! A `Mutant` is a deliberate fault that only the simulator can switch on.
 
 use embergrid_base::{
     mutant::Mutant,

@@ -28,6 +28,8 @@
 //! A window state has its own lateness because the map's can change. When the map's is raised, the state has
 //! already dropped what later events would need. So its lateness grows no faster than its newest time: the
 //! earliest time that gets features never moves back (protocol rule 34).
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use super::{
     Event, Events, LabelChange, Layout, Tag,

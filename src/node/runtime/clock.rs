@@ -1,5 +1,7 @@
 //! The one place that reads the machine's clocks. The state machines get the time as an argument instead,
 //! which lets the simulator control it.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::time::Duration;
 

@@ -3,6 +3,8 @@
 //! A node is *congested* while the mailbox of a worker or the queue of the score pool is so long that further
 //! writes would only wait. Long queues are good for throughput, but delay other clients. So the thresholds
 //! are higher while the node has a single active client, and lower while it is *shared* by several.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 

@@ -5,6 +5,8 @@
 //! *planned restart*, after which the cluster waits for it. It keeps serving until neither a partition nor
 //! the control group (the Raft group that orders metadata) needs it. Finally it marks itself as down, so that
 //! the others need not wait for the failure timeout.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{sync::atomic::Ordering, time::Duration};
 

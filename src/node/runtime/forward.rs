@@ -7,6 +7,8 @@
 //! The receiver may not know its new role yet. So the call names the version of the *placement*, the
 //! assignment of partitions to nodes, and the receiver waits until its workers have that version. If the
 //! response is lost, the outcome of the requests is unknown; sessions retry them under the same ids.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

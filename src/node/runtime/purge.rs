@@ -3,6 +3,8 @@
 //! A purge begins with a grace period, in which subscribers, sinks and retries can still read what they need.
 //! This module runs the timers that end that period (they *enforce* the purge), and asks all nodes whether
 //! they have finished deleting. A purge is identified by a version of the catalog, the cluster's metadata.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{fmt, time::Duration};
 

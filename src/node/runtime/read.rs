@@ -3,6 +3,8 @@
 //! Reads bypass the workers: each primary publishes a [`Reader`] that any thread may use. Reads of rows check
 //! the primary's lease, and a scan checks it again at its end, so a node that has been replaced as the
 //! primary returns no stale rows.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_core::store::{Cursor, NotServing, PREFETCH_BATCH, Reader, Record, TableReader, prefetch};
 use embergrid_telemetry::MapUsage;

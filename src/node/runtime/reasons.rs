@@ -4,6 +4,8 @@
 //! Reasons are stored after the write. A partition requests them here, and one thread with a limited share of
 //! a core explains the row with the revision of the binding (the tie between a model and a map) that scored
 //! it. The result goes back to the partition as a message.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{
     collections::HashMap,

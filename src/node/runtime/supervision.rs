@@ -8,6 +8,8 @@
 //! One task posts both placements and leases, because a lease from the control leader may be used only after
 //! the placement under which it was granted (protocol rule 14). A worker sees this task's messages in the
 //! order in which they were posted.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{sync::Arc, time::Duration};
 

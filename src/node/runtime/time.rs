@@ -3,6 +3,8 @@
 //! Rows expire and windows move by *cluster time*, the time of day on which most nodes' clocks agree, so that
 //! one wrong clock does no harm. A node keeps it as an offset from its monotonic clock. *Partition time* is
 //! cluster time as carried by the entries of a partition. Only an operator can set that back.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{
     collections::BTreeMap,

@@ -5,6 +5,8 @@
 //! load matters. [`OrderCheck`] finds out in a first pass whether the file is in order already. If not,
 //! [`EventSorter`] sorts it twice. The sort by key raises each line's time to that of the earlier lines with
 //! its key, so that the writes of one row keep their order. The sort by time then gives the result.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 mod external;
 

@@ -9,6 +9,8 @@
 //!
 //! A batch is an HTTP or gRPC request, or a *frame*: one message of a session, the long-lived stream of an
 //! SDK.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{
     collections::BTreeMap,

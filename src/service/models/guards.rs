@@ -4,6 +4,8 @@
 //! A guard is a limit on a share of rows, by which a step passes or is rolled back. Each node counts its own
 //! rows. The control leader (the leader of the catalog's Raft group) periodically sums the counts of all
 //! nodes, and proposes the verdict to the catalog (protocol rule 81).
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{collections::BTreeSet, time::Duration};
 

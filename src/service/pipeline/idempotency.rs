@@ -5,6 +5,8 @@
 //! A key without numbers becomes a separate session for each row, with a single request. A numbered key
 //! becomes one session for all rows, whose client counts its writes and acknowledges their answers. A
 //! fingerprint of the write tells a retry from another request with the same key.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_base::row::{self, RowRef, Scalar};
 use embergrid_catalog::UserId;

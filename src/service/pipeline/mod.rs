@@ -8,6 +8,8 @@
 //! Everything runs in the protocol's own task. So a *session*, the long-lived stream of an SDK, is not polled
 //! while its client does not read. It then uses no more than its *credit*, the limit on its operations and
 //! bytes in flight (protocol rule 12).
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 mod abridged;
 mod answer;

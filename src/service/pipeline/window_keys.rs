@@ -8,6 +8,8 @@
 //! A client without the permission `read` may not see the expressions, but a plain hash would let it test
 //! guesses at them. So in a section with an expression, a message authentication code (MAC) replaces the
 //! hash. Equal entities still have equal keys, which is all that a client needs to rank its rows.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::cell::LazyCell;
 

@@ -5,6 +5,8 @@
 //! The position in a partition advances only with a page that has arrived, and is valid at every replica. So
 //! after any failure the scan continues at the partition's present primary, and no row is repeated or omitted
 //! (protocol rule 84).
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{collections::BTreeMap, future::ready, sync::Arc, time::Duration};
 

@@ -4,6 +4,8 @@
 //! to the query's [`Scanner`] until the page is full, and the answer says how far the page got. A point read,
 //! which finds its rows by key, begins on the caller's thread; a scan runs on a blocking thread, in time
 //! slices. Work is counted in *steps* of about a nanosecond.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{
     mem,

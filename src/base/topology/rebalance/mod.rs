@@ -5,6 +5,8 @@
 //! chooses each primary among the in-sync replicas (those with every committed entry), again preferring the
 //! current one. The next step of each partition follows from both. The moves converge in whatever order they
 //! are done, if the plan is recomputed after each.
+//!
+//! A `Mutant` is a deliberate fault that only the simulator can switch on.
 
 mod targets;
 #[cfg(test)]

@@ -11,6 +11,9 @@
 //! limit. Otherwise the step waits for more rows. One violated guard rolls the candidate back. The step
 //! passes when all guards are met, enough rows were compared, and its *hold*, the least duration of a step,
 //! is over.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::{collections::BTreeMap, fmt};
 

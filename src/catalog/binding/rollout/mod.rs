@@ -4,6 +4,8 @@
 //! As a *shadow*, the [`Candidate`] is only compared with the stable revision, and serves no row. As a
 //! *canary*, it serves a percentage of the entities (the subjects of rows, such as cards). Every change is a
 //! [`RolloutCommand`], which comes from a user or from the [`guard`]s that judge each step.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 pub(crate) mod guard;
 pub(crate) mod outcome;

@@ -10,6 +10,8 @@
 //! by its key and its *affinity*, the value that chooses its partition, such as the card of a payment.
 //! *Rivals* are rows of the map that share one key of the table, such as a row before and after a change of
 //! its affinity.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 mod batch;
 mod cell;

@@ -13,6 +13,8 @@
 //! So a power loss that takes rows takes that watermark too, and the snapshot is read again.
 //!
 //! A *member* is the table, one of its partitions or one of its children.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::collections::BTreeSet;
 

@@ -13,6 +13,9 @@
 //! - That brief *idle wait* runs from the time at which a record was seen to exist, not from when it came to
 //!   the front. So a backlog pays it once, and not for every record.
 //! - Like Flink, the merge stops waiting for a split that stays idle.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 mod split;
 

@@ -19,6 +19,9 @@
 //!
 //! The lanes are independent, unless the order of records across partitions matters. The reader then sends in
 //! *rounds*, each with the oldest records of all lanes: see [`rounds`].
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 mod rounds;
 

@@ -14,6 +14,8 @@
 //! The partitions admit the records in any order. So the reader also gives them their *admission times*, by
 //! which a later backfill repeats its order (protocol rule 67). It does that even without rounds, because
 //! windows of other entities may be added later.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{cmp::Reverse, collections::BinaryHeap, num::NonZeroI64};
 

@@ -9,6 +9,9 @@
 //!
 //! So each event is in the pulled rows, in the journal, or in both, where it is recognized and counted once.
 //! Or it is delivered after the rebuilt state was swapped in, and is in neither (protocol rule 91).
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_catalog::{JobPart, RebuildScope};

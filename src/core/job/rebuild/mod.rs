@@ -14,6 +14,8 @@
 //! If the streams exceed the memory budget, these steps are repeated for one range of entities after the
 //! other. A backfill uses the same steps for the *series* (the parts of a window state) of features that were
 //! added, and a verification uses the first two.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 mod context;
 mod rolling;

@@ -6,6 +6,8 @@
 //! then on. The entity's rows and its window state are in the same partition, and so share one log. The
 //! position at which the journal was opened therefore divides the events exactly: those of the rows that were
 //! created up to there are collected here, and all later ones are in the journal (protocol rule 36).
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::collections::{BTreeMap, HashMap};
 

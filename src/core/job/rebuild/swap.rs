@@ -10,6 +10,8 @@
 //! 2. If the missing events are within an *allowance*, the primary folds them itself, and swaps the state in
 //!    the same log entry. Otherwise it returns them.
 //! 3. The job folds the returned events, and offers those states again with a larger allowance.
+//!
+//! A `Mutant` is a deliberate fault that only the simulator can switch on.
 
 use std::{
     collections::{BTreeMap, HashMap},

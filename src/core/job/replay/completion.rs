@@ -11,6 +11,9 @@
 //! [`ReplayMode::Recompute`], all windows are replaced.
 //!
 //! [`Gaps`] makes that choice for one row. The replay asks it what to compute, and [`amend`] what to store.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::ops::Range;
 

@@ -10,6 +10,8 @@
 //! - [`streams`] groups and orders them, within a memory budget.
 //! - [`windows`] folds them, and computes the values of the rows.
 //! - [`completion`] selects the values that a row takes, and [`results`] stores them.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 mod completion;
 pub(super) mod events;

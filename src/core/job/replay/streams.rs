@@ -12,6 +12,8 @@
 //! The streams of all entities may not fit into memory, and their size is not known in advance. So
 //! [`Streams`] holds only those whose hashes are in a range, and halves that range whenever they exceed the
 //! budget. The caller then reads the rows again for the remaining hashes, in another *pass*.
+//!
+//! A `Mutant` is a deliberate fault that only the simulator can switch on.
 
 use std::{
     collections::{BTreeMap, HashMap},

@@ -12,6 +12,9 @@
 //!
 //! The events of expired rows are in no stream. The *horizon* is the latest event time among those rows. A
 //! value whose window reaches back to it might be too low, and is left missing.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 

@@ -8,6 +8,8 @@
 //! But the live state is read at a moment of its own, and the job cannot tell how much of the journal it
 //! includes. So the job reads the journal before and after it. The live state has all events of the first
 //! reading, and a prefix of the second. It is right if it equals the rebuilt state after any such prefix.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 

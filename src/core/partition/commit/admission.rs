@@ -4,6 +4,8 @@
 //! An operation counts while it waits, for example for its scores or for the commit of its entry. A full
 //! partition refuses new requests as `overloaded` instead of queueing them, and their clients retry (protocol
 //! rule 12).
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_types::Error;
 

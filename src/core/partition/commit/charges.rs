@@ -7,6 +7,8 @@
 //! A row is charged when its entry is appended, so that a slow backup does not let the map overshoot its
 //! limit. Window states, the stored summaries of events from which rolling features are read, are charged at
 //! the commit, because their size is known only then.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -9,6 +9,9 @@
 //!   from it.
 //! - The queue of writes whose events are admitted and not yet in the log. They are appended in this order,
 //!   so a failover cannot lose an event that a committed one has counted.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::collections::VecDeque;
 

@@ -10,6 +10,9 @@
 //! An entity that has had no event for a while is *silent*. The expiry time of its latest row serves as the
 //! timer: it is first the time at which the entity falls silent, and after that the time at which the row is
 //! removed.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use embergrid_base::{
     mutant::Mutant,

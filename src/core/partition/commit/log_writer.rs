@@ -12,6 +12,9 @@
 //! So readers of the store never see a change that a failover could still drop. Later writes must build on
 //! uncommitted changes, though. They read rows through [`LogWriter::latest`], and everything else from the
 //! [`LogHead`], which describes the partition as of the last appended entry.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::sync::Arc;
 

@@ -8,6 +8,9 @@
 //! The worker runs the links, and calls the methods here for each attached partition. Each call changes the
 //! replica as the corresponding frame would. So frames can take over at any moment, for example when a link
 //! stalls or the configuration changes.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_catalog::Configuration;

@@ -6,6 +6,8 @@
 //!
 //! The copy takes no part in replication. It is kept so that a later replica on this node can start from it
 //! and only catch up, or so that the partition can be recovered from it if all other copies are lost.
+//!
+//! A `Mutant` is a deliberate fault that only the simulator can switch on.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_types::{CatalogVersion, Epoch, JoinId, Position, Seq};

@@ -7,6 +7,9 @@
 //! A copy from disk may be well-formed and still out of date, for example if the data directory was restored
 //! from an old backup. So such a replica starts *unverified*, and an unverified primary *surveys* the other
 //! copies before it serves (protocol rule 46).
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_types::{Epoch, Position, Seq};

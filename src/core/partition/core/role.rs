@@ -7,6 +7,8 @@
 //!
 //! The usual way is from learner to backup to primary. A primary that loses its role first becomes a backup,
 //! and goes on from there.
+//!
+//! A `Mutant` is a deliberate fault that only the simulator can switch on.
 
 use std::sync::Arc;
 

@@ -16,6 +16,9 @@
 //!
 //! Messages may be lost, repeated or reordered, but an event must count once, and never for its own row. So
 //! the repeat of a read gets the first answer. None of this state is replicated, and a failover loses it.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::{cmp::Ordering, collections::BTreeMap};
 

@@ -9,6 +9,8 @@
 //!
 //! A write may take any time, so an announced event does not expire by its age. The sweep inquires about it
 //! at the partition of the write, and drops it only if that partition stops confirming it.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_types::{MapId, PartitionId, Seq};
 

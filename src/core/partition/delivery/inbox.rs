@@ -8,6 +8,9 @@
 //! A delivery waits here twice. First it waits for the end of the tick, the worker's current round of
 //! messages, when one log entry folds the events of all deliveries. Then its acknowledgement waits until that
 //! entry commits, because the sender discards the events that are acknowledged.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::collections::VecDeque;
 

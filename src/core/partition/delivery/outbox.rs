@@ -17,6 +17,9 @@
 //! invariants:
 //! - Every delivery begins with the oldest unacknowledged event of its queue.
 //! - No delivery splits the events of one entry.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::{
     collections::{BTreeMap, VecDeque, btree_map},

@@ -9,6 +9,9 @@
 //!
 //! A lower rank may never arrive, but the buffer has no timer for a held read. The write repeats its read,
 //! and finally flags it as *overdue*. That releases the read, after the held reads of lower ranks.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::collections::BTreeMap;
 

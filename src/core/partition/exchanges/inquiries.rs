@@ -4,6 +4,8 @@
 //! *announces* its event to that partition, which counts it ahead of the commit and the delivery. If the
 //! delivery takes long, that partition asks here whether it will still come. It drops an event that several
 //! inquiries in a row have not confirmed, because the write was then lost in a failover.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::collections::BTreeSet;
 

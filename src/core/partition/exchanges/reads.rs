@@ -11,6 +11,9 @@
 //!   only after the write has committed.
 //! - A read may have a *rank* among the rows of its batch that share the window state. It is held until the
 //!   lower ranks have passed, so each row counts exactly those before it.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use embergrid_base::{
     mutant::Mutant,

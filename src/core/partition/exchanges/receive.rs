@@ -9,6 +9,9 @@
 //! The deliveries of one tick are collected in the inbox. One log entry then folds their events and raises
 //! their watermarks, so that both commit or neither does. The deliveries are acknowledged when that entry has
 //! committed. A delivery that cannot be taken now is simply ignored.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_definitions::rolling::{Event, Events};

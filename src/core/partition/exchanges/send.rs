@@ -5,6 +5,9 @@
 //! one delivery in flight for each map and target partition. This file handles the acknowledgements and the
 //! timers. It repeats a delivery that is not acknowledged, sends the replies that have waited too long for
 //! one, and trims the acknowledged events from the table.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::collections::{BTreeMap, hash_map};
 

@@ -9,6 +9,8 @@
 //! The watermark also protects against late *announcements*, by which a write makes its event count ahead of
 //! the delivery. An announcement that arrives after its event was folded must be ignored, or the event would
 //! count twice.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_types::{Position, Seq};
 

@@ -4,6 +4,9 @@
 //! the kind of job decides whether the amendment can be *rebased* onto the new row. For example, a scoring
 //! job can still add its scores if their inputs are the same. So no concurrent write, score or change of
 //! expiry is overwritten, and the partition keeps no state while a job computes.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_definitions::rolling::RowId;

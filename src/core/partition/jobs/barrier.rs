@@ -5,6 +5,8 @@
 //! jobs. While the condition does not hold, it answers `unavailable`, and the job asks again. Otherwise the
 //! answer is the *position* at which the barrier was reached, which a later barrier can refer to. Like every
 //! reply to a job, it is sent when all earlier entries have committed.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_types::{Error, Result, RowVersion};
 

@@ -7,6 +7,8 @@
 //!
 //! The job finds candidates in the committed state, and names them by their keys. They may have changed
 //! since, so the primary checks each one again.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_definitions::erasure::Eraser;
 use embergrid_types::{Key, MapId, Result};

@@ -2,6 +2,8 @@
 //!
 //! A window state summarizes the recent events of one entity, such as a card. Once it is dropped, the
 //! entity's next event counts as its first. The stored rows of the entity stay.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::sync::Arc;
 

@@ -10,6 +10,8 @@
 //! as do the records of hidden tables. A latest row knows its event by the version with which that was
 //! created, in the event's column `__created`. That link would break, so the column is rewritten too: to a
 //! negative number that keeps the order of the events, and has a bit for "the latest row shows this event".
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::collections::HashMap;
 

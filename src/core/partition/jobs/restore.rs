@@ -10,6 +10,8 @@
 //!   among the expired rows, by which jobs know that rows are missing.
 //!
 //! The records come to the primary in batches. A batch may be repeated, so storing it is idempotent.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::ops::Range;
 

@@ -10,6 +10,9 @@
 //!    state in one log entry. If too many are lacking, the primary returns them instead. The job then folds
 //!    them itself, and tries again.
 //! 4. A backfill finally *activates* the added series, so that new rows get their features.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::sync::Arc;
 

@@ -4,6 +4,8 @@
 //! the primary each row as it was read and as it should be, and the primary does a compare-and-swap. If the
 //! row has changed meanwhile, the job's [`Rebase`] decides what is left of the amendment, so a job never
 //! overwrites a newer row.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::fmt::Debug;
 

@@ -3,6 +3,8 @@
 //! Before a job reads the rows of a partition, it has to know that earlier work is visible there. So it sends
 //! a [`Barrier`] with a condition. The primary answers once the condition holds and all entries up to then
 //! are committed. The answer is the position at which that happened, and a later barrier can refer to it.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_types::{JobId, MapId, RowVersion};
 use serde::{Deserialize, Serialize};

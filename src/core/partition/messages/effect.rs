@@ -3,6 +3,8 @@
 //! A core does no I/O and runs no model. It describes each such action as an [`Effect`], and its caller
 //! carries it out: the node's runtime in production, the simulator in tests. The result of an action, if it
 //! has one, comes back as an input.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::sync::Arc;
 

@@ -12,6 +12,9 @@
 //! So that writes in between do not miss the event, the read also *announces* it, and the receiver counts it
 //! from then on. Rows of one batch that read the same window state have *ranks*, and their reads are answered
 //! in that order.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use bytes::Bytes;
 use embergrid_base::mutant::Mutant;

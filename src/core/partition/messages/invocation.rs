@@ -3,6 +3,8 @@
 //! An entry processor is a user's WebAssembly module that reads and changes one row. The partition does not
 //! run modules itself. It locks the key, hands out a [`ProcessorTask`], and treats the [`ProcessorOutput`]
 //! like a client's write.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{collections::BTreeMap, sync::Arc};
 

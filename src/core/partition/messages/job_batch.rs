@@ -8,6 +8,8 @@
 //! Several requests concern *window states*, the summaries of an entity's events from which rolling features
 //! are read. To rebuild them while writes go on, a job has the primary record new events in a *journal*,
 //! computes the states from the stored rows, and has them swapped in.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::sync::Arc;
 

@@ -4,6 +4,8 @@
 //! compute it again from the stored rows, but new events keep arriving meanwhile. So the primary records
 //! those in a *journal*. The job hands in each [`RebuiltState`] with the place in the journal that it has
 //! reached, and the primary adds the rest before it swaps the state in.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::sync::{Arc, atomic::AtomicUsize};
 

@@ -12,6 +12,8 @@
 //! The effect of a record depends on its map. In a *state map*, every write replaces the row. In an *event
 //! map*, the first write fixes it, and later ones mostly change only its *labels*, values that become known
 //! afterwards.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::num::NonZeroI64;
 

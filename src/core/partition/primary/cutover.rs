@@ -6,6 +6,9 @@
 //! as a [`Cutover`], and the other replicas switch when they apply that entry.
 //!
 //! A [`View`] is a catalog version, compiled for partitions.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::sync::Arc;
 

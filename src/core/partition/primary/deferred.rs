@@ -4,6 +4,8 @@
 //! append entries, but no write should fail because of that. So both queue the inputs that would append: the
 //! old primary until its proposal is accepted or refused, and the new one until it serves. If the hand-over
 //! succeeds, the old primary forwards its queued requests. Otherwise it handles them itself.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::collections::VecDeque;
 

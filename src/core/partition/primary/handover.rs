@@ -17,6 +17,9 @@
 //! compare-and-set on it. While the outcome is unknown, the primary proposes again and waits. No lease of an
 //! earlier primary is left either: before this primary began to serve, it waited for the end of that lease,
 //! or took over by a hand-over itself.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_types::JoinId;

@@ -17,6 +17,9 @@
 //! Only a replica that has granted a *lease*, a promise not to take over for a while, is proposed. An
 //! admitted replica may be promoted, and then waits until its own grant has ended. That is later than the end
 //! of any lease that this primary has granted to the previous one.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_types::JoinId;

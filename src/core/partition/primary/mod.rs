@@ -17,6 +17,8 @@
 //! The work that touches all of them is done by methods of [`Primary`] itself: dispatch, the `cutover` to
 //! another catalog version, the `takeover` and `handover` of the role, and the inputs that are `deferred`
 //! meanwhile.
+//!
+//! A `Mutant` is a deliberate fault that only the simulator can switch on.
 
 mod cutover;
 mod deferred;

@@ -10,6 +10,9 @@
 //! acknowledges how far its log equals the primary's. After a gap or a timeout, the primary goes back to the
 //! last acknowledged entry. The answer to a heartbeat grants the primary a *lease*, the right to serve for a
 //! while.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::sync::Arc;
 

@@ -6,6 +6,9 @@
 //! up to date.
 //!
 //! A primary that steps down answers or forwards everything that still waits for it.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_catalog::Configuration;

@@ -6,6 +6,8 @@
 //! attempt, as soon as that is committed.
 //!
 //! A new request is checked against the limits of the partition, and then starts on the write path.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::sync::Arc;
 

@@ -14,6 +14,9 @@
 //!
 //! A batch stops at its first refused record, and its reply says how many were taken. The source sends the
 //! rest again.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::{collections::VecDeque, mem};
 

@@ -7,6 +7,9 @@
 //!
 //! A job has one row under way at a time, so its rows are appended in the order of their keys, and it holds
 //! one lock at most. It does not wait for their commit; only the reply to the batch does.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_types::{Error, JobId, Key, MapId, Result};

@@ -5,6 +5,8 @@
 //! after its last change, until no timely event could read anything of it. The primary finds the states that
 //! are past this time by visiting one shard of them after another, with a pause in between.
 //! `upkeep::idle_entities` takes these steps.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_types::MapId;
 use smallvec::SmallVec;

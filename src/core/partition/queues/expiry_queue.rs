@@ -14,6 +14,8 @@
 //!
 //! Deletion is lazy: an item stays when its row is removed or gets another time, and is skipped when it is
 //! due.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{
     cmp::Reverse,

@@ -3,6 +3,8 @@
 //!
 //! The queues of such rows are lost with the previous primary, but each row carries a flag.
 //! `upkeep::incomplete_rows` scans the shards for these flags while the new primary serves.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_types::MapId;
 

@@ -8,6 +8,8 @@
 //!
 //! A journal is kept only in the memory of its primary. It ends with that primary, when the job drops its
 //! [`Rebuild`], or when it outgrows its limit. A job that finds its journal gone starts over.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

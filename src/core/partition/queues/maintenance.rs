@@ -5,6 +5,9 @@
 //! The log writer reports each change here as it is appended or committed. None of the queues is replicated.
 //! The work that must survive a failover follows from the stored rows, so a new primary refills the queues
 //! while it serves (protocol rules 23 and 24).
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_types::{Key, Timestamp};

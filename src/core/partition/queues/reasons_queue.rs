@@ -8,6 +8,9 @@
 //! Each map has one request in flight, for its oldest score. So the node's queue stays short and serves the
 //! partitions in turn, and a model that is unavailable holds up no other map. A request has no timeout: the
 //! thread that answers it is throttled, so any timeout could discard every result of a slow model.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::collections::{BTreeMap, BTreeSet};
 

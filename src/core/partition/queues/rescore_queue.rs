@@ -7,6 +7,8 @@
 //!
 //! A queued row either waits for its due time, or has requests in flight. A failure sends it back to wait,
 //! with exponential backoff. It leaves the queue when it lacks no score any more, or is gone.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -4,6 +4,8 @@
 //! reads no clock. Instead the primary visits the shards of the map in a circle, one in each *step*, and
 //! raises the *age* of every row there. An access resets the age to 0. So the age counts full rounds without
 //! an access, and a high enough age proves that the row is idle. `upkeep::idle_rows` takes the steps.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::collections::BTreeMap;
 

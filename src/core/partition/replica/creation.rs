@@ -7,6 +7,8 @@
 //! Normally the value is the version of the row's first write. The restore of a single map gives all rows new
 //! versions, so the old values could collide with those of later writes. It therefore shifts them below zero,
 //! which keeps their order, and records the link to the latest row in the lowest bit (rule 104).
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_types::{RowVersion, Seq};
 

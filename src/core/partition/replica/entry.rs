@@ -7,6 +7,8 @@
 //!
 //! An entry also carries the answer to the request that caused it. So a later primary can answer a retry
 //! without executing the request again.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::sync::Arc;
 

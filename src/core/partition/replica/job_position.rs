@@ -6,6 +6,8 @@
 //!
 //! The position is a row of the hidden table `MapId::JOB_POSITIONS`. It changes in the same entry as the
 //! visited row, so the two commit together or not at all.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_catalog::JobTally;
 use embergrid_types::{JobId, Key, MapId, Result, codec};

@@ -11,6 +11,8 @@
 //!
 //! The files do not always match the state in memory, above all while a learner (a new replica) receives its
 //! copy. [`Mode`] says how the two are related.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::sync::Arc;
 

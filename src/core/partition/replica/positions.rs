@@ -6,6 +6,8 @@
 //!
 //! Each position is a row of a hidden table, under the id of its split, job or partition, and changes in the
 //! same entry as the data that it counts. So it is replicated, logged, copied and checksummed with the rows.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_types::{Key, KeyRef};
 

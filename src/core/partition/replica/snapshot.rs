@@ -6,6 +6,8 @@
 //! A full copy is `Begin`, `Rows`, `Ended`, `Sessions`, `Log` and `Check`, in this order. A learner with a
 //! disk gets `Shipped` parts before these, instead of `Log`. A learner that only has to catch up gets
 //! `Resume` and `Check`.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::sync::Arc;
 

@@ -10,6 +10,8 @@
 //!
 //! An uncommitted entry changes nothing but the tail, because a failover may still replace it. The roles
 //! decide when an entry is committed; this file only knows its effects on rows, window states and sessions.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -12,6 +12,9 @@
 //! folded into it. A *learner*, a new replica, relies on that, because it receives its copy of the window
 //! states and new entries at the same time. It holds the entries' changes back until the copy is complete,
 //! and then skips those that the copied state already has.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -8,6 +8,8 @@
 //! When all have answered and a majority agrees with the primary, the replicas that differ are expelled and
 //! copied again. Without such a majority, as with two replicas that disagree, the correct rows are unknown:
 //! an alarm is raised, and nothing is changed.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_types::{JoinId, Position};
 use smallvec::SmallVec;

@@ -5,6 +5,9 @@
 //! The environment also fences off stale messages. Every configuration of a partition has a new *epoch*, and
 //! each *frame*, a message between two replicas, carries the epoch of its sender. A replica drops the frames
 //! of any other epoch, so a deposed primary cannot change it (protocol rule 1).
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

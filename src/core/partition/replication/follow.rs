@@ -14,6 +14,9 @@
 //!
 //! A [`Learner`] is a new replica. It receives a copy of the partition in parts, its *fill*, and at the same
 //! time follows the log from the entry at which that copy began.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::sync::Arc;
 

@@ -6,6 +6,9 @@
 //! cluster's Raft group instead.
 //!
 //! The end of the lease is kept in the store, where readers on other threads check it.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_types::Timestamp;

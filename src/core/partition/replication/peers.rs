@@ -15,6 +15,9 @@
 //!   messages of this partition alone (rule 86).
 //!
 //! All times are microseconds on the monotonic clock.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_catalog::{AdaptiveTimeout, Replica};

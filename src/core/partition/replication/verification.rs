@@ -14,6 +14,9 @@
 //!   then records where its log ended, so that those copies can be compared with it when they return.
 //!
 //! An unverified backup needs no survey. It is verified when the primary's entries continue its log.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::collections::BTreeSet;
 

@@ -4,6 +4,8 @@
 //! That changes the inputs of the scores and decisions that such a row may have. A score is then either
 //! *void*, which means that it is removed and computed again, or *stale*, which means that it is kept and
 //! flagged. A decision is never made again, because a client may have acted on it.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_base::row::{Editor, RowRef, Scalar};
 use embergrid_definitions::enrich::Incident;

@@ -9,6 +9,9 @@
 //! If the candidate fails on a row, the write starts again under the stable view. Live writes report the
 //! revision that has served them. The *guards* of the rollout, the limits by which it goes on or is rolled
 //! back, count these reports.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::sync::Arc;
 

@@ -5,6 +5,8 @@
 //! This file applies them to a row that is being written. It also finds out which scores of a stored row a
 //! decision *rests on*. Those scores are the evidence for the decision, so later writes and jobs keep them as
 //! long as the decision stays.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::sync::Arc;
 

@@ -8,6 +8,8 @@
 //! it: the stored *reasons*, which explain a score by the values of its inputs, and the message with which a
 //! model has refused the row. The scores and decisions themselves stay. If their inputs change, they are
 //! flagged as *stale*.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_api::report::reasons::StoredReasons;
 use embergrid_base::row::{CONTEXT, Editor, RowRef, Scalar, Schema};

@@ -18,6 +18,9 @@
 //! The old row's *lineage* has an entry for each binding that has scored it, or whose model has refused it. A
 //! binding gets a new id when its definition changes, so an entry may name a *former definition*, with other
 //! inputs and columns. A score column that no binding names any more is *retired*.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::sync::Arc;
 

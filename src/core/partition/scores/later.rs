@@ -5,6 +5,8 @@
 //! example, a classifier reads an embedding. So whatever happens to a score has to be passed down the chain.
 //! If a job or a late score replaces it, the later scores are removed and computed again. If it becomes
 //! *stale*, which means that it is kept although its inputs have changed, the later scores become stale too.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::sync::Arc;
 

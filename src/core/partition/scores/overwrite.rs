@@ -13,6 +13,8 @@
 //! The functions at the end tell which columns a stored score was computed from. Its entry in the row's
 //! *lineage* names the model version and the definition of the binding, and both may have read other columns
 //! than the present ones do.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{cell::OnceCell, ops::RangeInclusive};
 

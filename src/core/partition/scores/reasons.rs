@@ -6,6 +6,8 @@
 //! the record of where each score comes from. The flag names the revision of the binding that owes the
 //! reasons. The primary has them computed in the background, and a later log entry stores them and clears the
 //! flag.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_api::report::reasons::StoredReasons;
 use embergrid_base::row::{RowRef, Scalar, with_scores};

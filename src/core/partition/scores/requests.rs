@@ -9,6 +9,9 @@
 //! A [`ScoreSet`] collects the results for one row, from all *bindings* (models tied to its map) that are to
 //! score it. In a chain of models, a *later* binding reads the score of an *earlier* one. The bindings are
 //! therefore requested in *stages*, each when the one before has answered (protocol rule 102).
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::sync::Arc;
 

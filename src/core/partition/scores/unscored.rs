@@ -2,6 +2,8 @@
 //! whether to wait, to correct the row, or to run a job.
 //!
 //! Scores come from *bindings*, each of which ties a model to a map, and fills some columns of its rows.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_base::row::{RowRef, enrichment::ContextStatus};
 

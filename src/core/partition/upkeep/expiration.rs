@@ -4,6 +4,9 @@
 //! Expiry times are in *partition time*, the time of day that the entries carry. On each tick, the primary
 //! takes the rows that are due from its expiry queue, and appends an entry for each. The queue holds only the
 //! earliest rows of each shard, and is refilled by scanning a shard.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_types::{MapId, Timestamp};

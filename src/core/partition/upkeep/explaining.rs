@@ -3,6 +3,9 @@
 //! Reasons take too long to compute for a write to wait for them. So the write only sets a flag in the row,
 //! which puts it into the primary's reasons queue. This file requests the reasons from the node, one row of
 //! each map at a time. It stores each result in a log entry of its own, which also clears the flag.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_types::{MapId, Result};

@@ -3,6 +3,8 @@
 //! Every replica keeps the answer to a write with an idempotency key for a fixed window, so that a retry gets
 //! the same answer. The primary ends that window with a log entry, so that all replicas drop the same
 //! answers.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_types::Timestamp;
 

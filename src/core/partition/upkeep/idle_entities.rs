@@ -6,6 +6,9 @@
 //!
 //! The primary finds the expired states by a slow sweep, one shard in each step. An expiry queue, as rows
 //! have, would add a third to their memory.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_definitions::rolling::WindowState;

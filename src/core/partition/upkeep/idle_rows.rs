@@ -6,6 +6,8 @@
 //!
 //! Idle time is thus counted in steps, which are at least a pause apart on the monotonic clock. So a stall or
 //! a jump of the time of day can only make a row expire later.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_types::MapId;
 

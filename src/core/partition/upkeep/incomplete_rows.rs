@@ -4,6 +4,9 @@
 //! The queues of this work were lost with the previous primary, but the rows carry flags. The store counts
 //! the flagged rows, so only the maps that have any are scanned. The primary serves meanwhile, and scans
 //! about one shard in a tick. Rows that are written in the meantime enter the queues as usual.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_types::{Key, MapId};

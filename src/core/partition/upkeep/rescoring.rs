@@ -14,6 +14,9 @@
 //!   *stages*, and a new earlier score replaces the later ones (rule 102).
 //! - During a rollout, a *canary* assigns some rows to the candidate revision of a binding. They are scored
 //!   under the candidate's *view* (compiled definition) of the map instead of the *stable* one (rule 80).
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::mem;
 

@@ -5,6 +5,8 @@
 //! time, as if the candidate had been promoted. As a *canary*, the candidate serves a share of the writes,
 //! which use that view throughout. As a *shadow* it serves none, and is only compared with the stable
 //! revision.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::sync::Arc;
 

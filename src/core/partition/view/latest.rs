@@ -5,6 +5,8 @@
 //! columns of the entity's newest event. If no event follows for `silent_after`, the row's column [`SILENT`]
 //! turns true. After `forget_after`, the row is removed. Both times count from the event, and both are
 //! optional.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::sync::Arc;
 

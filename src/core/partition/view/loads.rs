@@ -5,6 +5,8 @@
 //! *section* of the context is either a *lookup* of a row in another map, or the *windows* of another entity,
 //! such as a payment's merchant. *History* is a load of old rows, which get their context later, from a job
 //! that replays their events.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{sync::Arc, time::Duration};
 

@@ -6,6 +6,8 @@
 //!
 //! The primaries belong to several workers, so the two sums are atomic. Relaxed ordering is enough: a worker
 //! that reads a stale sum only accepts or refuses one write more.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 

@@ -10,6 +10,8 @@
 //!
 //! The other files of this directory compile single parts of a view, or answer questions about a map for one
 //! subject.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 pub(super) mod candidate;
 mod dependencies;

@@ -8,6 +8,8 @@
 //! Several sources may write the same map. For example, one *puts* the rows of payments, and another
 //! *updates* their label `is_fraud` from a table of chargebacks. The [`SourceRules`] keep them from undoing
 //! each other's writes.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{collections::BTreeMap, sync::Arc};
 

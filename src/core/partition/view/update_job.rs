@@ -4,6 +4,8 @@
 //! match a condition. The job only finds the keys. The primary evaluates the condition again and changes each
 //! row, as it does for a client's write. So the compiled job is part of the *view*, the compiled catalog that
 //! partitions work with, and a primary begins a row only while its view has the job as running.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::sync::Arc;
 

@@ -2,6 +2,8 @@
 //!
 //! The stage `Resolve` calls [`choose_action`], which evaluates conditions such as "only if absent" or "only
 //! at this version", and then carries out the [`RowAction`]. Nothing in this file changes the partition.
+//!
+//! A `Mutant` is a deliberate fault that only the simulator can switch on.
 
 use std::sync::Arc;
 

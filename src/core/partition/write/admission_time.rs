@@ -4,6 +4,8 @@
 //! job that computes features for stored rows, has to give an old row the features that it would have got
 //! live. So it replays the events of all partitions in the order of their admission times. Each row stores
 //! that time in a hidden column.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_base::row::{ADMITTED, RowRef};
 use embergrid_definitions::{enrich::check_admission, rolling::Plan};

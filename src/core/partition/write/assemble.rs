@@ -10,6 +10,9 @@
 //! A write that lacks a required score is refused here, and a dry run is answered. Otherwise the row goes
 //! into one entry together with its *events*, its contributions to the rolling features of its own entity and
 //! of others.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::mem;
 

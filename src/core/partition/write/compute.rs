@@ -7,6 +7,8 @@
 //! one. As a *canary*, the candidate serves a share of the entities. A write is scored and decided wholly by
 //! one of the two (protocol rule 80), and from here on `write.map` is the compiled map that has that
 //! revision.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use super::{
     Next, Stage, WritePath,

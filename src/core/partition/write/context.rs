@@ -10,6 +10,9 @@
 //!
 //! A lookup of long values takes two round trips. The target first answers with their size alone. The write
 //! then reserves that much memory, and reads again.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use embergrid_base::{
     mutant::Mutant,

@@ -7,6 +7,8 @@
 //! [`Enrichment::prepare`] dates the labels, and works out the reads and the events, but sends nothing.
 //! Everything about them that can refuse a write happens here, because once the row is admitted as an event,
 //! it has to be committed.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_base::row::{Editor, RowRef, Scalar, enrichment::ContextStatus};
 use embergrid_definitions::{

@@ -4,6 +4,9 @@
 //! payments in the last hour. It is read from the entity's *window state*, a summary of those events. The
 //! stage `Prepare` calls [`Events::add_features`] for every new row. That writes the features into the row,
 //! and then *admits* the row as an event: from then on, later events count it, even before it is committed.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use embergrid_base::{
     mutant::Mutant,

@@ -13,6 +13,8 @@
 //! When features of the map's own entity are added, their backfill ends by copying the horizon of the event
 //! time. Their window states lack the events up to that time, but have all that expire afterwards, so the
 //! copy does not rise with later expiries.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_base::row::{Kind, MAX_COLUMNS, RowRef, Schema, enrichment::MAX_AHEAD_MS};
 use embergrid_definitions::rolling::{Features, Horizons, Plan};

@@ -3,6 +3,8 @@
 //! An operation that waits, for example for its scores, holds the lock of its key, so that no other write
 //! changes the row meanwhile (protocol rule 7). These locks block no thread: they are queues of parked
 //! operations, and the caller wakes the next holder.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use smallvec::SmallVec;
 

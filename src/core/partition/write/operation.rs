@@ -3,6 +3,9 @@
 //! An [`Operation`] is an admitted request, and exists from the first stage to the last. A [`Write`] is the
 //! row that the operation is about to store. It exists only if the map adds values to the row, such as
 //! features or scores, and collects them from `Prepare` to `Assemble`.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::{cell::OnceCell, sync::Arc};
 

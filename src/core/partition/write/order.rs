@@ -8,6 +8,9 @@
 //!   has counted (protocol rule 30).
 //! - The records of one batch of a source, because each raises the offset up to which all records count as
 //!   applied (rule 71).
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use embergrid_base::mutant::Mutant;
 

@@ -3,6 +3,8 @@
 //! A *label* is a column whose value becomes known later, such as `is_fraud`. If a source connector copies it
 //! from a table, the label belongs to that source. The next change of the table's row would silently undo the
 //! value of any other writer, so the stage `Prepare` refuses such a writer.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_base::row::{Kind, RowRef, Scalar};
 use embergrid_types::{Error, Result};

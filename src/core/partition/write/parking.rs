@@ -7,6 +7,9 @@
 //! queues of its entity and its batch.
 //!
 //! An operation may be parked several times. It keeps its id, its lock and its places in between.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::collections::{BTreeSet, VecDeque};
 

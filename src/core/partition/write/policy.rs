@@ -4,6 +4,9 @@
 //! whether they are live, history (old rows that are loaded for training) or dry runs. The request and its
 //! [`Issuer`] are translated once into the flags of a [`Policy`]. Stages read these flags, and never the mode
 //! of a request.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_catalog::UpdateMode;

@@ -4,6 +4,8 @@
 //! may chain its puts: each carries a random *token*, and names the token of its predecessor. The primary
 //! remembers the token of a put until the successor arrives. A put whose predecessor's token is not there has
 //! overtaken it, and is refused. The client then sends it again.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{collections::BTreeSet, num::NonZeroU64};
 

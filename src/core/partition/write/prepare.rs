@@ -9,6 +9,9 @@
 //!
 //! The admission comes last, after everything that can refuse the write, because an event that others may
 //! have counted has to be committed (protocol rule 29).
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use embergrid_base::{mutant::Mutant, row::ignored_warning};
 use embergrid_definitions::enrich::Incident;

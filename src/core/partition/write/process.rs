@@ -4,6 +4,8 @@
 //! it: it emits [`Effect::Invoke`] with all that the module may read, and parks the operation. The output
 //! comes back through [`WritePath::handle_output`], and the operation is then resolved again, as a put, an
 //! update or a removal.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::sync::Arc;
 

@@ -17,6 +17,8 @@
 //!   they are answered out of order.
 //! - The target answers a lookup of long values with their size alone. The write must then reserve that much
 //!   memory, and read again.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_base::row::MAX_ROW_BYTES;
 use embergrid_definitions::{

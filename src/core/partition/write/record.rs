@@ -22,6 +22,9 @@
 //! A row carries a *source tag* ([`SourceTag`]). In a state map, that names the source and the split (the
 //! stream of records) through which the row was put, so that a resync can sweep away the rows that it has not
 //! seen again. In an event map, it holds the upstream position of the row's last change of a label.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::{
     borrow::Cow,

@@ -22,6 +22,8 @@
 //! A stored event (a row that its first write has fixed) keeps all of its columns, so only its dry runs and
 //! corrections get here. Computed columns always follow their inputs, and scores have
 //! [their own rules](crate::partition::scores::kept).
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_base::row::{Editor, Kind, RowRef, keep_missing};
 use embergrid_definitions::enrich::Section;

@@ -4,6 +4,8 @@
 //! for its commit (protocol rule 7). Many operations are complete here, and are appended at once: refusals,
 //! conditions that are not met, removals, and puts into a map that adds nothing to its rows. The others go
 //! on, to `Process` for an entry processor, or to `Prepare` with a row that gets features, context or scores.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{
     ops::ControlFlow::{self, Break, Continue},

@@ -8,6 +8,9 @@
 //! A model may read the score of another one. So the bindings are requested in *stages*, each after those
 //! whose scores it reads (protocol rule 102). A score that misses its deadline is left out here, and
 //! `Assemble` decides whether the row may be stored without it.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use bytes::Bytes;
 use embergrid_api::resource::binding::Mode;

@@ -16,6 +16,9 @@
 //!   status of the source. Any other write is a `conflict`.
 //!
 //! Features, lookups, scores and decisions stay in every case.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use embergrid_base::{
     mutant::Mutant,

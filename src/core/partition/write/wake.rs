@@ -6,6 +6,8 @@
 //! Operations also unblock each other, as when one releases its key. They do not wake the next one directly,
 //! but put it on a run queue, which [`WritePath::wake_ready`] drains when the running operation has ended or
 //! is parked.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::sync::Arc;
 

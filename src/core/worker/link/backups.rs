@@ -4,6 +4,8 @@
 //! another. Its `Receiver` keeps track of the stream, and this file makes the calls on the replicas. A backup
 //! that cannot follow *refuses* its partition, which makes the primary detach it from the link (protocol rule
 //! 86).
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_types::{Now, PartitionId};
 

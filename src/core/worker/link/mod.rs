@@ -23,6 +23,9 @@
 //! - A link holds no entry and no lease, only their numbers. Dropping it loses nothing: its partitions go on
 //!   with frames.
 //! - A message may be lost, repeated or overtaken. That costs time and nothing else.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 mod backoff;
 mod backups;

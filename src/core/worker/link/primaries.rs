@@ -5,6 +5,9 @@
 //! of the stream, and this file makes the calls on the replicas. A partition uses a link while it is
 //! *attached*. Once it is detached, it goes on with *frames*, which are messages of its own (protocol rules
 //! 86 to 89).
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::mem;
 

@@ -7,6 +7,9 @@
 //!
 //! Nothing is retransmitted within a stream. After a gap, the receiver reports the stream as *broken*, and
 //! the sender begins another.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::{collections::BTreeSet, mem};
 

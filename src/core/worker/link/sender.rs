@@ -10,6 +10,9 @@
 //! with an *echo* of it, which renews the leases of all attached partitions.
 //!
 //! Nothing is retransmitted. If the stream stalls or has a gap, the worker replaces the whole sender.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::{
     collections::{BTreeMap, VecDeque},

@@ -13,6 +13,8 @@
 //! - `instruction` defines the instruction set.
 //! - `assembler` allocates registers, labels and handlers. `values` and `conditions` compile trees with it.
 //! - `machine` runs a program on its `registers`. `branches` is its fast path through rules.
+//!
+//! A `Mutant` is a deliberate fault that only the simulator can switch on.
 
 mod assembler;
 mod branches;

@@ -19,6 +19,8 @@
 //! entries   prefixed with their length (LEB128)
 //! tiles
 //! ```
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 mod entries;
 mod hashes;

@@ -4,6 +4,8 @@
 //! and the candidate, on stored rows and compares their results. The node that coordinates it asks each
 //! partition for one page after another. The rows of a page are scored in short batches on the score pool, at
 //! the low priority of jobs.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

@@ -7,6 +7,8 @@
 //!    ([`IsOpen`]). A node that says no refuses to resume the session for a while.
 //! 2. If none holds it, the node ends the session and notifies all members ([`End`]). Otherwise it forgets
 //!    the session, and leaves the decision to the holder.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{collections::BTreeSet, time::Duration};
 

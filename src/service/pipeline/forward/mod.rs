@@ -5,6 +5,8 @@
 //! client retries them. If a reply is lost, the operations may or may not have been executed. A session, the
 //! stream of an SDK, numbers its writes and retries them under the same numbers, and so gets the replies of
 //! the first attempt (protocol rule 11).
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 mod incoming;
 mod outgoing;

@@ -9,6 +9,9 @@
 //! is *sealed*. Trimming drops the oldest segment as a whole and reuses its buffer, without touching any
 //! short row. Long rows are not copied: a segment shares them with the store through reference-counted
 //! handles.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 mod segment;
 #[cfg(test)]

@@ -7,6 +7,8 @@
 //! The primary sends the sessions in parts of bounded size, and a [`Cursor`] remembers where the next part
 //! begins. Meanwhile, the learner also applies new entries, so a part may be older or newer than what it has.
 //! [`Sessions::merge`] therefore never lowers a watermark, and never overwrites an answer.
+//!
+//! A `Mutant` is a deliberate fault that only the simulator can switch on.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_types::{Seq, SessionId, Timestamp};

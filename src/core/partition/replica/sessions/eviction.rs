@@ -8,6 +8,8 @@
 //! A request below the number may have been executed, so it is refused for as long as the session lasts.
 //! Later requests of the session are executed as if nothing had happened, so a client that is only quiet does
 //! not notice.
+//!
+//! A `Mutant` is a deliberate fault that only the simulator can switch on.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_types::{Error, RequestId, SessionId};

@@ -9,6 +9,9 @@
 //! kept for a certain time, the *window*. So these sessions are never evicted. They have a share of the
 //! node's memory, which is counted for each user, and an entry of the log expires those whose last answer is
 //! older than the window.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -12,6 +12,9 @@
 //! When the limits are reached, the sessions that were idle for the longest time lose their answers
 //! ([`eviction`]). An idempotency key is a session too. It is never evicted, and expires instead ([`keys`]).
 //! `copy` transfers the sessions to a new replica, and `purge` removes erased data from their answers.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 mod copy;
 mod eviction;

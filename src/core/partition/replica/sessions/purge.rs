@@ -6,6 +6,9 @@
 //! An answer loses all data that the store does not have, except the scores and decisions of a row that still
 //! exists. If too little is left, it is replaced by an error which says whether the request was applied. The
 //! answer is never dropped, so a retry is never executed again.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_catalog::Purge;

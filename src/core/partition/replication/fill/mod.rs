@@ -20,6 +20,8 @@
 //! A replica gets at most one fill while one primary keeps its role. A learner that cannot go on is proposed
 //! for removal, and is replaced by a new replica with another join id. A new primary starts the fill from the
 //! beginning.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 mod receive;
 mod send;

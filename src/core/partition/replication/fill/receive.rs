@@ -10,6 +10,8 @@
 //!
 //! The last part has the checksum of the primary's rows, which proves that the result is equal. A snapshot on
 //! disk consists of the same parts, and is loaded by the same [`Receiver`].
+//!
+//! A `Mutant` is a deliberate fault that only the simulator can switch on.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -9,6 +9,9 @@
 //! memory, it *pins* its last committed entry. The entries up to there follow, and then [`Part::Begin`],
 //! which starts the copy of the rows at that entry. The learner logs all later entries too, so its log has no
 //! gap.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::{mem, sync::Arc};
 

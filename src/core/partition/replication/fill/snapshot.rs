@@ -3,6 +3,8 @@
 //! A snapshot consists of the same parts as a *fill*, the copy that a primary sends to a new replica (a
 //! learner), but all of them are taken at one moment. This file also decides what a learner has to write when
 //! its fill is complete, so that its disk can reproduce its state (protocol rule 38).
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::sync::Arc;
 

@@ -4,6 +4,9 @@
 //! same request id. The answer is therefore replicated in the same log entry as the changes, so that any
 //! later primary can repeat it instead of executing the request twice. Final refusals are recorded too. A
 //! refusal that the client will retry is not, or the retry could never succeed.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_types::Error;

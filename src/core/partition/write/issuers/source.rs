@@ -11,6 +11,9 @@
 //!
 //! The [producer](crate::partition::producers) of sources begins and ends the batches, and admits their
 //! records.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::{
     collections::{BTreeMap, VecDeque},

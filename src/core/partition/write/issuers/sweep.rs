@@ -8,6 +8,9 @@
 //! A long scan would block the partition. So each attempt of that record takes one bounded step, and its
 //! reply waits for the commit of that step. The source sends it again until the scan has ended. The scan is
 //! soft state: a new primary begins it again, and finds the rows that are left.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use embergrid_base::mutant::Mutant;
 use embergrid_types::{Key, MapId, Seq};

@@ -7,6 +7,9 @@
 //!
 //! The [producer](crate::partition::producers) of updates begins and ends the batches, and starts their rows
 //! one at a time.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
+//! the simulator can switch on.
 
 use std::collections::BTreeMap;
 
