@@ -322,7 +322,7 @@ impl Bucket {
 
         // The path is removed first, so that a key such as `redirect.csv` does not match a diagnosis.
         let text = if path.is_empty() { text } else { text.replace(path, "") };
-        match (error, DIAGNOSES.iter().find(|(file_checkpoint, ..)| text.contains(file_checkpoint))) {
+        match (error, DIAGNOSES.iter().find(|(symptom, ..)| text.contains(symptom))) {
             (object_store::Error::Precondition { .. }, _) => {
                 Error::conflict(format!("{what}: it has changed"))
             }
