@@ -80,6 +80,7 @@ impl Call for Ping {
 
 /// Registers the handler of proposals from other nodes.
 pub(super) fn answer(group: &Arc<Group>, net: &Net) {
+    // `belongs` rejects a peer from another cluster.
     group.answer(net, async |group, from, Ping| group.belongs(from));
     group.answer(net, async |group, from, Propose(Json(submission))| {
         group.belongs(from)?;
@@ -93,6 +94,8 @@ impl Group {
     /// It is retried under one id until its outcome is known, and takes effect at most once (protocol rule
     /// 54).
     pub(super) async fn propose(&self, command: Command) -> Result<Response> {
+        // The state machine keeps only recent responses. `after` lets it tell whether the one for this id may
+        // have been evicted.
         let after = self.raft.metrics().borrow().last_applied.map_or(0, |applied| applied.index);
         let id = SubmissionId { nonce: random(), after };
         let mut submission = Submission::Once(id, command);
@@ -172,6 +175,7 @@ impl Group {
             Error::unavailable("the control group has no leader at the moment").hint("try again in a moment")
         };
         let term = self.leadership.borrow().term;
+        // The target must be among the connected peers.
         let seen = self.seen();
         let to = hint.or_else(|| self.leader()).filter(|node| seen.contains_key(node));
         let (Some(to), Some(net)) = (to, &self.net) else { return Outcome::Elsewhere(None, no_leader()) };
@@ -289,8 +293,8 @@ impl Group {
     /// A linearizable read of the catalog. A newly elected leader may not have applied all committed entries
     /// yet.
     ///
-    /// A write that is blocked on a full disk blocks all of Raft. A sole voter then skips the confirmation,
-    /// as it is its own quorum.
+    /// While a write is blocked on a full disk, all of Raft is blocked, and no confirmation would come. If
+    /// this node is the only voter, it then returns its catalog without one, as it is its own quorum.
     pub(super) async fn confirmed(&self) -> Result<Arc<Catalog>> {
         tokio::select! {
             biased;
@@ -373,8 +377,9 @@ fn blames_silence(command: &Command) -> bool {
     }
 }
 
-/// Whether the command changes resources that concern data, such as maps and models. Only such commands pass
-/// the admission check, and must leave the disk reserve alone.
+/// Whether the command changes the definitions of data and its processing, such as maps and models, as
+/// opposed to nodes, placement, users or jobs. Only such commands pass the admission check, and must leave
+/// the disk reserve alone.
 fn is_metadata(command: &Command) -> bool {
     match command {
         Command::Apply(_) | Command::Delete { .. } => command.changes_data_resources(),
@@ -386,6 +391,7 @@ fn is_metadata(command: &Command) -> bool {
         | Command::ForgetRevisions { .. }
         | Command::SetReference { .. }
         | Command::Restore(_) => true,
+        // This command changes nothing, and exists for the upgrade test.
         #[cfg(feature = "next-release")]
         Command::Canary => false,
         Command::Found(_)

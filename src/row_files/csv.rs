@@ -26,6 +26,7 @@ pub(super) struct Lines {
     shape: Shape,
     plan: Plan,
     cells: Cells,
+    /// Refuses the empty key from its second use on, since the keys are then probably missing.
     empty_keys: EmptyKeys,
     /// The common null markers that earlier lines used as their key.
     word_keys: BTreeSet<&'static str>,
@@ -69,13 +70,15 @@ impl Lines {
 
     /// Parses the key of a line. Fails if the cell suggests that the key is missing.
     fn key(&mut self, cell: Cell<'_>) -> Result<Key> {
-        // An export quotes the empty key, and has no key twice.
+        // An export quotes the empty key, so only an unquoted empty cell is missing. `text` serves just this
+        // test: the key keeps its spaces.
         let text = if self.plan.is_export { cell.text } else { cell.text.trim() };
         if text.is_empty() && !cell.is_quoted {
             return Err(Error::invalid("the key is missing: its cell is empty"));
         }
 
         let key = Key::parse(cell.text, self.shape.key_kind, None)?;
+        // An export has no key twice, so only other files are checked for repeated keys that look like null.
         if !self.plan.is_export {
             self.empty_keys.check(&key)?;
             self.check_null_word(cell)?;
@@ -92,6 +95,8 @@ impl Lines {
             return Ok(());
         }
 
+        // `WORDS` are the common null markers. `insert` remembers the first use of one, and is false for the
+        // next.
         let why = if self.cells.is_null(text) {
             "stands for null"
         } else if WORDS.into_iter().any(|word| word == text && !self.word_keys.insert(word)) {
@@ -125,6 +130,7 @@ impl Lines {
             number: record.line,
             key,
             row: builder.finish()?,
+            // The line is a whole row, not an update of some columns.
             assigned: None,
             is_export: self.plan.is_export,
         })

@@ -17,9 +17,9 @@ use crate::row::{CONTEXT, Parameters, RowRef, Schema, enrichment::ContextStatus,
 /// The range of times of the past events that a load has written. The default tracks nothing.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PastEvents {
-    /// The schema, and its column of event times.
+    /// The schema of the rows, and the index of the column with a row's own event time.
     rows: Option<(Arc<Schema>, usize)>,
-    /// The columns with the times of the events.
+    /// The columns whose times place events in windows: a row's own time, and the times of its labels.
     columns: Vec<usize>,
     /// Whether the rows are loaded as history: they get their windows from a later replay, not as they are
     /// written.
@@ -40,6 +40,9 @@ pub enum PastEventsCheck<'a> {
     /// The load has written only labels (values such as `is_fraud`, which become known later) into the past.
     /// The driver reads the rows of the earliest and of the latest one, and tests whether either
     /// [has its windows](Self::has_windows).
+    ///
+    /// The two rows are a sample, not a proof. If both still await their replay, the labels are taken to be
+    /// part of a history whose replay will count them. Otherwise the load warns, even if no later row exists.
     Rows([&'a Key; 2]),
     /// The load has created rows of history. The driver tests whether any row matches this SQL condition,
     /// with these parameters.
@@ -47,7 +50,8 @@ pub enum PastEventsCheck<'a> {
 }
 
 impl PastEventsCheck<'_> {
-    /// Whether a stored row is past its replay, or never awaited one.
+    /// Whether a stored row is past its replay, or never awaited one. Until then, its status column `CONTEXT`
+    /// says `Pending`.
     pub fn has_windows(row: RowRef<'_>) -> bool {
         let status =
             row.schema().column(CONTEXT).and_then(|at| ContextStatus::parse(row.value(at).as_str()?));
@@ -57,7 +61,7 @@ impl PastEventsCheck<'_> {
 
 impl PastEvents {
     /// Tracks the rows that a load of history creates, and all label times that are more than the map's
-    /// lateness before `now`.
+    /// lateness (the delay that it allows for events) before `now`.
     pub(super) fn new(target: &LoadTarget<'_>, mode: LoadMode, now: Timestamp) -> Self {
         let Some((time, lateness)) = target.events else { return Self::default() };
         PastEvents {
@@ -80,7 +84,8 @@ impl PastEvents {
         let Ok(row) = RowRef::trusted(schema, row) else { return };
 
         let times = self.columns.iter().filter_map(|column| {
-            // The first of the listed changes of a label is its earliest.
+            // A column is a timestamp, or a text that lists the times at which a label has changed, earliest
+            // first.
             let time = match row.value(*column).as_str() {
                 Some(changes) => Timestamp::from_rfc3339(changes.split_ascii_whitespace().next()?)?,
                 None => Timestamp(row.i64(*column)?),
@@ -91,7 +96,7 @@ impl PastEvents {
         let Some(time) = times.min() else { return };
         self.has_new_history |= self.is_history && is_created;
 
-        // The key of a put may lack its affinity, which a read needs.
+        // The key of a put may lack its affinity (the part that decides its partition), which a read needs.
         let stored_key = || match key.affinity() {
             Some(_) => key.clone(),
             None => with_affinity(key.clone(), row).unwrap_or_else(|_| key.clone()),
@@ -99,6 +104,8 @@ impl PastEvents {
         if self.earliest.as_ref().is_none_or(|(earliest, _)| time < *earliest) {
             self.earliest = Some((time, stored_key()));
         }
+        // The latest row serves only the check of labels. New history is checked by a scan from the earliest
+        // time.
         if !self.has_new_history && self.latest.as_ref().is_none_or(|(latest, _)| time > *latest) {
             self.latest = Some((time, stored_key()));
         }

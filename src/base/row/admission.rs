@@ -1,7 +1,8 @@
 //! Validation of a row before it is written to a map.
 //!
 //! [`RowRef::new`] only checks that bytes are a well-formed row. The checks here add the rules of the schema:
-//! required values, ranges, and that clients do not write the columns that the grid fills.
+//! required values, ranges, and that clients do not write the *generated* columns, which the grid fills: the
+//! scores of models, for example.
 
 use embergrid_types::{Class, Error, Key, Result, SchemaId};
 
@@ -10,13 +11,14 @@ use super::{Column, RowRef, Schema, check_affinity, convert, layout::set_bits};
 /// The author of a row, which decides whether it may have values in the columns that the grid fills.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Writer {
-    /// A client: score columns must be null.
+    /// A client: generated columns must be null.
     Client,
-    /// The grid itself, which alone fills score columns.
+    /// The grid itself, which alone fills generated columns.
     Grid,
 }
 
-/// The packed row of a client's put, if it is well formed, has the key's affinity and passes [`check`].
+/// The packed row of a client's put, if it is well formed, has the key's affinity (the part that decides its
+/// partition) and passes [`check`].
 #[inline]
 pub fn check_put<'a>(schema: &'a Schema, key: &Key, packed: &'a [u8]) -> Result<RowRef<'a>> {
     let row = RowRef::new(schema, packed)?;
@@ -27,7 +29,8 @@ pub fn check_put<'a>(schema: &'a Schema, key: &Key, packed: &'a [u8]) -> Result<
 /// Refuses a row that lacks a value, has one out of range, or has a score from a client.
 ///
 /// The row must be written under a schema that has all columns which clients write, so that an outdated
-/// writer erases nothing. NaN passes; whether it may be scored is up to the binding.
+/// writer erases nothing. NaN passes; whether it may be scored is up to the binding that ties a model to the
+/// map.
 pub fn check(schema: &Schema, row: RowRef<'_>, writer: Writer) -> Result<()> {
     let is_older = row.schema_id() != schema.id();
     if is_older && let Some(added) = added_since(schema, row.schema_id()).next() {
@@ -39,7 +42,8 @@ pub fn check(schema: &Schema, row: RowRef<'_>, writer: Writer) -> Result<()> {
         return Err(first(schema, |i| row.is_null(i) && !schema.columns()[i].nullable, convert::missing));
     }
 
-    // A missing flag says that a value could not be had, so a flagged column must be null.
+    // A column that is flagged as *missing* should have a value that could not be obtained, so it must be
+    // null. The flags are in the order of the null bitmap, and `at_slot` finds the column of a bit.
     if let Some(at) =
         set_bits(row.missing_flags()).filter_map(|rank| schema.at_slot(rank)).find(|at| !row.is_null(*at))
     {
@@ -71,6 +75,7 @@ pub fn check(schema: &Schema, row: RowRef<'_>, writer: Writer) -> Result<()> {
 /// Like [`check`], for a row of history: an old row that a client loads, and in which it may set the
 /// generated columns `writable`.
 pub fn check_history(schema: &Schema, row: RowRef<'_>, writable: &[usize]) -> Result<()> {
+    // `Writer::Grid` skips the test of the generated columns, which follows here with its exceptions.
     check(schema, row, Writer::Grid)?;
     let mut generated = schema.data_columns()..schema.columns().len();
     match generated.find(|at| !row.is_null(*at) && !writable.contains(at)) {

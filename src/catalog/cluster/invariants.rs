@@ -5,6 +5,10 @@
 //! id*. The *epoch* counts the changes of a configuration, the *tenure* counts its primaries, and the
 //! *generation* rises when rows may have been lost.
 //!
+//! A *learner* is a replica that is still receiving its copy. A partition that has lost all in-sync replicas
+//! may be in *recovery*: it waits to continue from the best copy that a node has kept on disk. The messages
+//! of the assertions describe the violation, not the rule.
+//!
 //! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::collections::BTreeSet;
@@ -43,6 +47,7 @@ fn check_one(catalog: &Catalog, held: &Configuration) {
     // it.
     let is_short = held.in_sync.len() < usize::from(catalog.min_in_sync);
     assert!(is_short || held.eligible.is_empty(), "{held:?}");
+    // The successor, to which the primary is to hand its role, must be a backup.
     assert!(held.successor.is_none_or(|join| held.is_backup(join)), "{held:?}");
 
     // A node that is down would block commits, so it stays in sync only as the last replica.
@@ -67,8 +72,9 @@ pub(crate) fn check_step(before: &Catalog, after: &Catalog) {
         }
         placement_changed = true;
 
-        // A change normally begins exactly one epoch. The end of a recovery is a step of its own, which may
-        // follow another one in the same command.
+        // A change normally begins exactly one epoch. The end of a recovery, which begins a new generation,
+        // is a step of its own and may follow another one in the same command, which makes two. A recovery
+        // that finds no copy need not begin any.
         let recovery_found_no_copy = was.is_recovering && !is.is_recovering && is.is_lost();
         let min_epochs = if recovery_found_no_copy { 0 } else { 1 };
         let max_epochs = if is.generation > was.generation { 2 } else { 1 };

@@ -125,6 +125,8 @@ fn health(status: &ClusterStatus) -> String {
     }
     text.extend(votes_notice(status));
     text.extend(zones_notice(status));
+    // This is set if the node has no peers, and the addresses through which it would join belong to another
+    // cluster.
     text.extend(status.foreign_seed.iter().map(|problem| format!("\n{problem}")));
 
     let learners: u32 = status.nodes.iter().map(|node| node.learners).sum();
@@ -138,6 +140,7 @@ fn health(status: &ClusterStatus) -> String {
         ));
     }
 
+    // In these two notices, a backup is a saved archive, not a replica.
     if let Some(map) = &status.restoring_map {
         text.push_str(&format!(
             "\nthe map {map} is being restored, and no backup can be taken; if `embergrid restore` was \
@@ -238,6 +241,8 @@ fn restart_notice(node: &NodeStatus) -> Option<String> {
 
 /// A warning about a node's disk or the copies on it.
 fn disk_notice(node: &NodeStatus) -> Option<String> {
+    // `awaited_by` and `needed_by` are the numbers of partitions that wait for this node, each for the reason
+    // that its message gives.
     let NodeStatus { id, name, awaited_by, needed_by, .. } = node;
     if node.diverged > 0 {
         return Some(format!(
@@ -314,6 +319,7 @@ fn memory_notices(status: &ClusterStatus, under_replicated: u32) -> String {
     text
 }
 
+/// The table of nodes. START is a node's incarnation, which identifies one start of it.
 fn nodes(status: &ClusterStatus) -> Table {
     let mut nodes = Table::new([
         "NODE",
@@ -399,6 +405,8 @@ fn maps(status: &ClusterStatus) -> Table {
     maps
 }
 
+/// The table of partitions. EPOCH counts the changes of a partition's configuration, and POSITION identifies
+/// an entry of its log.
 fn partitions(status: &ClusterStatus) -> Table {
     let mut partitions = Table::new([
         "PARTITION",

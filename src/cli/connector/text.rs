@@ -54,6 +54,9 @@ pub(super) fn summary(Connector { kind, name, status, .. }: &Connector) -> Strin
 pub(super) fn details(connector: &Connector) -> String {
     let status = &connector.status;
     let is_source = connector.kind == "source";
+    // `repeats` are records that were read again and skipped, and `unmatched` are deletes and updates that
+    // found no row. `differing` records disagreed with their stored event in a column that cannot change.
+    // `overruns` counts the times that a sink fell behind the retained log.
     let figures = [
         ("nodes", (!status.nodes.is_empty()).then(|| status.nodes.join(", "))),
         (
@@ -79,7 +82,8 @@ pub(super) fn details(connector: &Connector) -> String {
     format!("{}{}", summary(connector), lines.collect::<String>())
 }
 
-/// The counts of a retry, and the next step for the letters that stay.
+/// The counts of a retry, and the next step for the letters that stay. A letter is *held*, and not sent
+/// without `--force`, if it may be outdated.
 pub(super) fn retried(name: &str, retried: &Retried) -> String {
     let [sent, filtered, failed, held] =
         [retried.sent, retried.filtered, retried.failed, retried.held].map(count);
@@ -87,6 +91,8 @@ pub(super) fn retried(name: &str, retried: &Retried) -> String {
         "dead letters of {name}: {sent} sent, {filtered} filtered, {failed} failed again, {held} held"
     )];
 
+    // Newer events of the same entity were written while these letters waited, so their aggregates do not
+    // count them.
     if retried.late > 0 {
         lines
             .push(format!("{} came after later events, which were served without them", count(retried.late)));

@@ -92,6 +92,8 @@ fn text(model: &Typed<ModelSpec>) -> String {
         lines.extend(version.training.texts().map(|(key, text)| format!("  {key}: {text}")));
 
         for input in &version.inputs {
+            // A null feature becomes the text `missing` if the input has one. Otherwise the policy `null`
+            // applies.
             let null = input.missing.as_ref().map_or(input.null.clone(), |text| format!("{text:?}"));
             lines.push(format!(
                 "  input  {} {}: {} (null: {null})",
@@ -103,6 +105,8 @@ fn text(model: &Typed<ModelSpec>) -> String {
 
         for output in &version.outputs {
             let labels = if output.classes.is_empty() { &output.elements } else { &output.classes };
+            // A binding, which ties a model to a map, may name an output by its role, such as
+            // `probabilities`, whatever the model's file calls it.
             let standard = output
                 .standard_name
                 .as_ref()

@@ -50,7 +50,8 @@ impl Admin {
             End::Stable => "read_committed",
             End::HighWatermark => "read_uncommitted",
         };
-        // This consumer reads nothing. It is polled only so that librdkafka runs its callbacks.
+        // This consumer reads nothing. It is polled only so that librdkafka runs its callbacks, and the last
+        // argument, which runs when the client closes, has nothing to do.
         let poll = |client: &BaseConsumer<Callbacks>| drop(client.poll(POLL));
         Ok(Admin {
             client: endpoint.client(&[("isolation.level", isolation)], poll, |_| {})?,

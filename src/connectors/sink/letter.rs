@@ -25,6 +25,9 @@ pub(super) fn dead_letter(map: &Map, Rejected { change, error }: &Rejected) -> D
         Some(position) => position.to_string(),
         None => version.0.to_string(),
     };
+    // Sources have dead letters too, hence the names: a sink's `split` is the partition, and its `offset` the
+    // row's version. The field `place` has both as numbers, and orders the letters. `is_reread` concerns only
+    // sources, which may have applied a record before.
     DeadLetter {
         id: format!("{partition}:{place}:{:016x}", xxh3_64(row.key())),
         split: partition.to_string(),

@@ -29,7 +29,8 @@ pub enum Field<'a> {
 
 /// A record with named fields.
 pub trait Fields {
-    /// The value of the field `input`. `None` if the record does not have it, which is not the same as null.
+    /// The value of the field that `input` names. `None` if the record does not have it, which is not the
+    /// same as null.
     fn get(&self, input: &Input) -> Result<Option<Field<'_>>>;
 
     /// The cells `NAME_0`, `NAME_1` and so on, if the record spreads a vector over them in place of the field
@@ -130,6 +131,8 @@ impl Field<'_> {
             Field::Scalar(Scalar::I64(number)) => parse_key(&number.to_string(), kind),
             Field::Scalar(Scalar::Str(text)) => parse_key(text, kind),
             Field::Scalar(Scalar::Bytes(bytes)) => match (kind, str::from_utf8(bytes)) {
+                // The key stays binary if the map asks for that, or if it takes any type and this is not
+                // text.
                 (Some(KeyKind::Bytes), _) | (None, Err(_)) if !bytes.is_empty() => {
                     Ok(Key::new(KeyRef::Bytes(bytes), None)?)
                 }
@@ -154,7 +157,8 @@ impl Field<'_> {
     }
 }
 
-/// Parses a key. An empty one is refused, because all records without a key would share one row.
+/// Parses a key, without an affinity (the optional part that decides its partition). An empty key is refused,
+/// because all records without a key would share one row.
 fn parse_key(text: &str, kind: Option<KeyKind>) -> Result<Key> {
     if text.trim().is_empty() {
         return Err(Error::invalid("the key is empty").hint("give each record its key"));
@@ -191,8 +195,8 @@ fn set_scalar(builder: &mut Builder<'_>, index: usize, kind: Kind, value: Scalar
         // Data frames write NaN for a missing text.
         (Kind::Str, _) if value.as_f64().is_some_and(f64::is_nan) => builder.set(index, Scalar::Null),
         (Kind::Str, _) => builder.set(index, Scalar::Str(&value.to_string())),
-        // A string is read as milliseconds only if it has their usual length. Digits of another length may
-        // spell a date, such as `202402291200`.
+        // A string is read as milliseconds, by `set_text` below, only if it has their usual length. Digits of
+        // another length may spell a date, such as `202402291200`.
         (Kind::Timestamp, Scalar::Str(text)) if !matches!(text.len(), 0 | MILLIS_DIGITS) => {
             builder.set(index, value)
         }

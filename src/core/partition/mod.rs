@@ -5,6 +5,10 @@
 //! [`Core`] is one replica, in any role. Its worker hands it inputs ([`Input`]) and carries out the effects
 //! ([`Effect`]) that it returns. It has no clock, thread or socket, so the simulator runs the same code.
 //!
+//! Below, a *score* is a model's result that is stored in a row, and its *lineage* says which model gave it.
+//! A row's *context* is the values that its write reads from other partitions. A *fill* copies a partition to
+//! a new replica.
+//!
 //! The directories are layers. Each builds on the earlier ones in this list: it neither imports a later one,
 //! nor calls the methods that a later one adds to its types. **Start reading at `write`.**
 //!
@@ -31,8 +35,8 @@
 //! Architecture invariants:
 //! - The store holds committed rows only. Uncommitted ones are visible only to later writes, which must build
 //!   on them.
-//! - Every operation is resolved here: its effect on its row is decided in this module, and not by the code
-//!   that computes scores or sends replies.
+//! - Every operation is resolved here: this module decides its effect on its row. The code outside, which
+//!   runs the models and carries the replies to clients, does not.
 //! - Every change is an entry of the log, including metadata, expiry and the end of a session.
 //! - When the role is handed over, unresolved requests are forwarded, not refused.
 //! - State that only a primary needs is created at its promotion and dropped when it steps down.

@@ -22,16 +22,17 @@ pub enum Input {
     Request(PartitionId, Box<Request>),
     /// A request of a job.
     Job(PartitionId, JobBatch),
-    /// The result of an [`Effect::Invoke`](super::Effect::Invoke).
+    /// The result of an [`Effect::Invoke`](super::Effect::Invoke), which runs an entry processor (a user's
+    /// WebAssembly module) on one row.
     Invoked(PartitionId, Ticket, Result<ProcessorOutput>),
     /// Records that a source connector has read, and the recipient of the reply.
     Source(PartitionId, ReplyTo, SourceBatch),
-    /// The result of an [`Effect::Explain`](super::Effect::Explain): the JSON to store, or a transient
-    /// failure.
+    /// The result of an [`Effect::Explain`](super::Effect::Explain), which computes the reasons for a row's
+    /// score: the JSON to store, or a transient failure.
     Explained(PartitionId, Ticket, Result<String>),
     /// The result of an [`Effect::Score`](super::Effect::Score), under the ticket that came with it.
     Scored(PartitionId, Ticket, Result<Scores>),
-    /// This worker's [part](PeerMessage::route) of a message from a node, which may be its own.
+    /// This worker's [part](PeerMessage::route) of a message from a node. The sender may be this node itself.
     Peer(NodeId, PeerMessage),
     /// A proposed configuration change will never take effect.
     Refused(Refused),
@@ -40,10 +41,12 @@ pub enum Input {
     /// The maps with their models and rules, compiled from the catalog. A version that is not newer than the
     /// present one is ignored.
     View(Arc<View>),
-    /// The control leader's lease for the partitions that this node holds without a backup. It must come
-    /// after the placement by which it was granted: see [`Supervision`](super::supervision::Supervision).
+    /// The right to serve, for a while, the partitions that this node holds without a backup. Other
+    /// partitions get their leases from their backups; these get it from the leader of the cluster's Raft
+    /// group. It counts only together with the placement by which it was granted, so it must come after that:
+    /// see [`Supervision`](super::supervision::Supervision).
     Lease {
-        /// Its end, on the clock of `mono_us`.
+        /// Its end, in microseconds of the node's monotonic clock.
         until_us: u64,
     },
     /// The nodes whose heartbeats say that they have reached their memory limit. Whether this node is listed
@@ -57,7 +60,7 @@ pub enum Input {
     LogRead(LogRead, Vec<Arc<Entry>>),
     /// The limit of this worker's rows, in bytes. Beyond it the node counts as full.
     RowLimit(u64),
-    /// The idempotency keys that this node has memory for.
+    /// The limit on new idempotency keys, which follows from the memory that their kept answers take.
     Keys(KeyLimit),
     /// A client session is over.
     EndSession(SessionId),

@@ -15,6 +15,7 @@ struct Link {
     value: f64,
     on_true: u32,
     on_false: u32,
+    /// Whether a missing value goes to `on_true`.
     missing_true: bool,
 }
 
@@ -57,6 +58,7 @@ pub(super) fn merged<'t>(tree: &'t Tree, order: &[u32]) -> Cow<'t, Tree> {
         {
             parents[head.on_false as usize] = 0;
             values.push(next.value);
+            // `head` now stands for the whole chain so far. A missing value matches if any link lets it.
             head = Link { missing_true: head.missing_true || next.missing_true, ..next };
         }
 

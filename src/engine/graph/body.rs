@@ -12,7 +12,7 @@ use super::{Attribute, Graph, Node, Type};
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Body {
     pub(crate) graph: Graph,
-    /// The number of the node's inputs, excluding captures.
+    /// The number of the node's inputs, excluding captures. `formals` is the like count for the subgraph.
     pub(crate) own: usize,
     /// For each captured input, its index among the node's inputs.
     pub(crate) captures: Vec<usize>,
@@ -25,8 +25,8 @@ impl Body {
     }
 }
 
-/// Sets the input types of a node's subgraphs. The formal inputs get the types in `formals`. A capture gets
-/// the type of the outer value, and its tensor if that is a constant.
+/// Sets the input types of a node's subgraphs, for type inference. The formal inputs get the types in
+/// `formals`. A capture gets the type of the outer value, and its tensor if that is a constant.
 pub(super) fn bind(graph: &Graph, node: &mut Node, formals: &[Type]) {
     let Node { inputs, attributes, .. } = node;
     for body in attributes.values_mut().filter_map(Attribute::body_mut) {
@@ -45,7 +45,8 @@ pub(super) fn bind(graph: &Graph, node: &mut Node, formals: &[Type]) {
     }
 }
 
-/// Propagates captured constants into a node's subgraphs.
+/// Propagates captured constants into a node's subgraphs, and leaves the types alone. It runs before they are
+/// simplified, since more outer values may have become constants after `bind`.
 pub(super) fn bind_constants(graph: &Graph, node: &mut Node) {
     let Node { inputs, attributes, .. } = node;
     for body in attributes.values_mut().filter_map(Attribute::body_mut) {
@@ -66,6 +67,8 @@ pub(super) fn prune(node: &mut Node) {
     let Node { inputs, attributes, .. } = node;
     for body in attributes.values_mut().filter_map(Attribute::body_mut) {
         let uses = body.graph.uses();
+        // `last` has the subgraph's inputs for the captures. `at` is a capture's old index among the node's
+        // inputs, of which `captured` has those from `own` on.
         let last = body.graph.inputs.split_off(body.formals());
         for ((id, port), at) in last.into_iter().zip(std::mem::take(&mut body.captures)) {
             if uses[id.index()] == 0 || body.graph.constant(id).is_some() {

@@ -23,12 +23,13 @@ use super::{
 const PARALLEL_SHARE: usize = 64;
 /// On the thread that carries the traffic between nodes, writes are deferred while fewer than this many wait.
 /// The worker then handles them in one batch with the peer messages that arrived at the same time, and their
-/// output shares packets. A lone write suggests an idle node, and runs at once.
+/// output shares packets. A batch of only one write is never deferred, since it suggests an idle node.
 const MAX_DEFERRED: usize = 64;
 
 /// A client connection: operations are submitted in batches, and replies arrive in any order.
 pub struct Connection {
     grid: Grid,
+    /// Identifies this connection in the reply address of its requests.
     number: u32,
     is_on_peer_thread: bool,
     outbox: Arc<Outbox>,
@@ -64,6 +65,8 @@ impl Connection {
             if let Some(worker) = shared.worker(number)
                 && !messages.is_empty()
             {
+                // `defer_all` only queues the messages, for the worker's background task or the next sender.
+                // `post_all` also runs the worker on this thread, unless another thread is running it.
                 if may_defer && worker.waiting() + messages.len() < MAX_DEFERRED {
                     worker.defer_all(messages);
                 } else {

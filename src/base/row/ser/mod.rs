@@ -22,13 +22,14 @@ use serde::ser::{self, Impossible, Serialize, SerializeMap, SerializeStruct};
 use self::{cell::Cell, leaf::Leaf};
 use super::{Builder, Schema};
 
-/// Packs a struct or a map with string keys: a field for each column, matched by name. A field that is no
-/// column is refused with the nearest name; a column without a field is null.
+/// Packs a struct or a map with string keys: a field for each column, matched by name. A field that matches
+/// no column is refused, and the error suggests the most similar name. A column without a field is null.
 pub fn to_row<T: Serialize + ?Sized>(schema: &Schema, value: &T) -> Result<Vec<u8>, Error> {
     to_row_into(Builder::new(schema), value)
 }
 
-/// As [`to_row`], with the settings of an empty `builder`.
+/// As [`to_row`], but fills an empty `builder` that the caller has configured, for example to allow columns
+/// that only the grid normally writes.
 pub fn to_row_into<T: Serialize + ?Sized>(mut builder: Builder<'_>, value: &T) -> Result<Vec<u8>, Error> {
     value.serialize(Fields { builder: &mut builder, key: None, next: 0 }).map_err(|refusal| refusal.0)?;
     builder.finish()

@@ -1,9 +1,10 @@
 //! Answers to inquiries about announced events (protocol rule 92).
 //!
-//! A write here may count for an entity in another partition, as a payment does for its merchant. It
-//! *announces* its event to that partition, which counts it ahead of the commit and the delivery. If the
-//! delivery takes long, that partition asks here whether it will still come. It drops an event that several
-//! inquiries in a row have not confirmed, because the write was then lost in a failover.
+//! A write here may count in the rolling aggregates of an entity in another partition, as a payment does for
+//! its merchant. It *announces* its event to that partition, which counts it ahead of the commit and the
+//! delivery, so that the entity's next writes already see it. If the delivery takes long, that partition asks
+//! here whether it will still come. It drops an event that several inquiries in a row have not confirmed,
+//! because the write was then lost in a failover.
 //!
 //! Numbered rules are those of `src/docs/internals/protocol.md`.
 
@@ -39,6 +40,8 @@ impl WritePath<'_> {
 
         // An event on its way belongs to a write that is parked (waiting for its scores, for example), or to
         // an uncommitted log entry (the `tail`), or it is in the outbox of committed, undelivered events.
+        // `self.table` has the parked writes. The outbox is stored as rows under the id `map.outbox()`, and
+        // `maintenance.outbox` tracks its committed ones by their target partition.
         let parked = self.table.event_keys(map).map(|key| RowId::of(key.packed()));
         let uncommitted_changes = log.state.tail.iter().flat_map(|entry| &entry.changes);
         let appended = uncommitted_changes.filter_map(|change| match change {

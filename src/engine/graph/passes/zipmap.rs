@@ -15,6 +15,8 @@ use super::super::{
 /// The maximum number of classes that are taken from a declared shape or a constant.
 const MAX_CLASSES: usize = 1 << 16;
 
+/// Makes the outputs bypass their ZipMap nodes, which dead code elimination then removes, and attaches the
+/// labels.
 pub(super) fn remove(graph: &mut Graph) -> Result<(), Error> {
     let givers = graph.givers();
     for index in 0..graph.outputs.len() {
@@ -36,6 +38,7 @@ pub(super) fn remove(graph: &mut Graph) -> Result<(), Error> {
         graph.outputs[index].value = value;
         if let Some(labels) = labels {
             let place = || format!("output `{}`", graph.outputs[index].name);
+            // The labels count against the memory budget of the model that is being loaded.
             budget::hold(bytes(&labels)).map_err(|reason| Error::invalid(place(), reason))?;
             graph.outputs[index].labels = Some(labels);
         }

@@ -4,7 +4,9 @@
 //! and uses all lanes even if a group has a single filter.
 //!
 //! The input is first copied into a [`Frame`], a padded layout in which consecutive window positions are
-//! adjacent. The sums are then computed for one *strip*, a few neighbouring output rows, at a time.
+//! adjacent. A *tap* is the offset of a kernel element from the start of its window, and `frame.channel` is
+//! the distance between channels. The sums are then computed for one *strip*, a few neighbouring output rows,
+//! at a time, so that they stay in the L1 cache until they are copied out.
 
 use super::{
     super::{float::Float, sliding::volume},
@@ -25,11 +27,14 @@ pub(super) fn convolve<T: Float>(
     filters: &[T],
     bias: Option<&[T]>,
 ) -> Vec<T> {
+    // The pooling window is empty, as this kernel fuses no MaxPool. `positions.rows` has the first position
+    // of each output row.
     let positions = Positions::new(frame, &[]);
     let size = volume(&shapes.axes, |axis| axis.size);
     let filter_len = shapes.channels * frame.taps.len();
 
-    // Positions are accumulated in whole tiles, so some lie past the last output.
+    // The buffers must hold the longest strip. Positions are accumulated in whole tiles, so some lie past the
+    // last output.
     let longest = positions.longest().next_multiple_of(TILE);
     let mut sums = vec![T::zero(); longest];
     let extent = frame.extent(shapes.channels, positions.rows.last().unwrap_or(&0) + longest);

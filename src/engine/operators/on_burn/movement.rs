@@ -2,7 +2,8 @@
 //!
 //! Each builder reads a node's attributes at load time and returns its kernel. The kernel reads shapes, axes
 //! and ranges on the host and validates them with the functions of the engine's native kernel, because burn
-//! panics on invalid ones. Only the data stays on the device.
+//! panics on invalid ones. Only the data stays on the device. `limited` checks the number of a result's
+//! elements, and `bounded` also its rank.
 
 use super::{Built, Computed, kernel, map};
 use crate::{
@@ -56,6 +57,8 @@ pub(in crate::operators) fn split(spec: &Spec<'_>) -> Built {
     let at = spec.int("axis", 0)?;
     let parts = spec.outputs();
     let fixed = spec.ints("split")?.map(<[i64]>::to_vec);
+    // The helper `kernel` is for one output, so this kernel is boxed by hand. `None` would mean that the node
+    // has no burn kernel.
     Ok(Some(Box::new(move |operands| {
         let x = operands.get(0)?;
         let at = axis(at, x.shape().len())?;
@@ -77,6 +80,7 @@ pub(in crate::operators) fn slice(spec: &Spec<'_>) -> Built {
         let mut x = operands.get(0)?;
         for [start, end, at, step] in ranges.read(operands.on_host(1..)?)? {
             let at = axis(at, x.shape().len())?;
+            // The selection lists up to one index for each element of the axis, which the budget must allow.
             budget::ask(x.shape()[at])?;
             x = x.select(at, &select::range(start, end, step, x.shape()[at])?)?;
         }
@@ -137,7 +141,7 @@ pub(in crate::operators) fn pad(spec: &Spec<'_>) -> Built {
     let mode = pad::mode(spec)?;
     let limits = *spec.limits();
 
-    // Before version 11 the pads and the value are attributes.
+    // Before version 11 the pads and the value are attributes. Version 1 calls the pads `paddings`.
     let name = if spec.version() < 2 { "paddings" } else { "pads" };
     let listed = spec.ints(name)?;
     let fixed = if spec.version() < 11 { listed.map(<[i64]>::to_vec) } else { None };

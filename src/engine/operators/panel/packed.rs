@@ -16,6 +16,7 @@ pub(crate) trait Packed: Float + bytemuck::Pod {
     /// Views `values` as whole vectors, without the remainder.
     fn registers<S: Simd>(values: &[Self]) -> &[Self::Register<S>];
     fn splat<S: Simd>(simd: S, value: Self) -> Self::Register<S>;
+    /// `a + b`, lane by lane.
     fn sum<S: Simd>(simd: S, a: Self::Register<S>, b: Self::Register<S>) -> Self::Register<S>;
     fn difference<S: Simd>(simd: S, a: Self::Register<S>, b: Self::Register<S>) -> Self::Register<S>;
     /// The sum of all lanes.

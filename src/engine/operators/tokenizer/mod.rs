@@ -145,14 +145,16 @@ impl Encoder {
     /// Returns a prefix of a long text that gives the same tokens after truncation, so that the cost of
     /// tokenizing depends on `max_tokens` rather than on the length of the text.
     ///
-    /// The prefix ends before a space, far beyond the last token that is kept. It also has more tokens than
-    /// the `other` text of a pair: when truncation divides an odd number of tokens, the longer text gets the
-    /// extra one.
+    /// The prefix ends before a space, far beyond the last token that is kept. In a pair, it must also keep
+    /// more tokens than the `other` text. Truncation gives an odd token to the longer text, so the result
+    /// could change if this one became the shorter.
     fn shortened<'t>(&self, text: &'t str, other: &str) -> Result<&'t str, Reason> {
         let tokens =
             |text: &str| self.tokenize(text, None, &EncodeOptions::no_specials()).map(|all| all.len());
+        // The prefix must have at least this many tokens, which is well above the number that is kept.
         let margin = 2 * self.max_tokens + 16;
         let mut bytes = TOKEN_BYTES * margin;
+        // Without a pre-tokenizer that splits words, cutting off the end may change the first tokens.
         if text.len() <= bytes || !self.bounds.splits_words {
             return Ok(text);
         }
@@ -174,6 +176,7 @@ impl Encoder {
         second: Option<&str>,
         options: &EncodeOptions,
     ) -> Result<Encoding, Reason> {
+        // The work for the worst text of this length counts against the engine's budget.
         let bytes = first.len() + second.map_or(0, str::len);
         self.bounds
             .charge(bytes)

@@ -38,8 +38,8 @@ pub struct ReferenceFile {
 }
 
 impl Grid {
-    /// Computes and stores the reference data of a version that is loaded, and names it in the version.
-    /// Returns a sentence that says whether there will be a drift report.
+    /// Computes and stores the reference data of a version that is loaded, and sets `version.reference` to
+    /// it. Returns a sentence that says whether there will be a drift report.
     pub(in crate::runtime) async fn attach_reference(
         &self,
         version: &mut ModelVersion,
@@ -73,6 +73,7 @@ impl Grid {
 /// Returns the reference, and the number of its rows that the model refuses.
 fn fit(shared: &Shared, version: &ModelVersion, file: &ReferenceFile) -> Result<(Reference, usize)> {
     let schema = Arc::new(feature_schema(version, &*file.rows)?);
+    // No binding ties the model to a map here, so each feature is read from the column of its name.
     let mut plan = Compiled::unbound(&schema, version)?;
     plan.outputs = Reference::outputs_of(version);
     let plan = Arc::new(plan);
@@ -81,6 +82,7 @@ fn fit(shared: &Shared, version: &ModelVersion, file: &ReferenceFile) -> Result<
     let mut sample = RowSample::new(shared, plan.clone(), schema.clone());
     // Only expressions read the key, and the plan has none.
     file.rows.read(&schema, &mut |row| {
+        // This fails once the reading has exceeded its time limit.
         check_time(shared, since_us)?;
         sample.offer(Key::from(0), row)
     })?;
@@ -88,6 +90,8 @@ fn fit(shared: &Shared, version: &ModelVersion, file: &ReferenceFile) -> Result<
         sample.require_enough()?;
     }
 
+    // `background` has the rows against which scores are explained. It is an error if the model accepts no
+    // row.
     let Scored { observations, background, refused } = sample.score(shared)?;
     Ok((Reference::fit(&plan, &observations, Some(background?)), refused))
 }
@@ -105,8 +109,8 @@ fn feature_schema(version: &ModelVersion, rows: &dyn RowFile) -> Result<Schema> 
     Schema::new(SchemaId(0), columns)
 }
 
-/// The vector length of each feature of an input; `None` for a scalar. If the input is wider than its several
-/// features, only the rows can tell which of them are vectors.
+/// The vector length of each feature of an input; `None` for a scalar. If an input has several features and
+/// more elements than features, some of them are vectors, and only the rows can tell which.
 fn vector_lens(input: &InputSignature, rows: &dyn RowFile) -> Result<Vec<Option<u32>>> {
     match input.features.len() {
         features if features == input.width => Ok(vec![None; features]),

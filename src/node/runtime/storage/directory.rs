@@ -1,5 +1,6 @@
 //! The directory with a node's log segments and snapshots. The storage layer does all I/O through the
-//! [`Disk`] trait, which this module implements on the real file system, with a small cache of open files.
+//! [`Disk`] trait, so that the simulator can replace the disk. This module implements it on the real file
+//! system, with a small cache of open files. A `File` only names a file; its handle is an `fs::File`.
 
 use std::{collections::BTreeMap, fs, io, os::unix::fs::FileExt, path::PathBuf, sync::Arc};
 
@@ -42,7 +43,9 @@ impl Directory {
         Ok(handle)
     }
 
-    /// Caches a handle, evicting the oldest segment if necessary. Only the newest segments are written.
+    /// Caches a handle, evicting the oldest segment if necessary: segments sort by their number, and before
+    /// the files that are being written. An evicted segment is reopened read-only, which suffices because
+    /// only the newest segments are written.
     fn keep_open(&self, file: File, handle: Arc<fs::File>) {
         let mut open = self.open.lock();
         if open.len() >= MAX_OPEN {
@@ -76,6 +79,7 @@ impl Disk for Directory {
     }
 
     fn create(&self, file: File) -> io::Result<()> {
+        // `private` gives the options for a file that only its owner may read.
         let created = private().read(true).write(true).create(true).truncate(true).open(self.path_of(file));
         self.keep_open(file, Arc::new(named(file, created)?));
         Ok(())

@@ -63,7 +63,8 @@ impl RecentTraffic {
             }
 
             let catalog = grid.catalog();
-            // An id that this catalog has not assigned yet is that of a newer map, not of a dropped one.
+            // A map was dropped if the catalog has assigned its id (`has_named`) and no longer has it. An
+            // unassigned id is that of a map which is newer than this catalog.
             grid.metrics().retain_maps(|map| catalog.map_by_id(map).is_some() || !catalog.has_named(map));
         }
     }
@@ -97,8 +98,8 @@ impl Handle<GetRates> for Service {
     }
 }
 
-/// Adds up the nodes' seconds of equal age, oldest first. A second is partial if fewer than `nodes` have
-/// reported it.
+/// Adds up the nodes' seconds of equal age, oldest first, so their clocks need not agree. A second is partial
+/// if fewer than `nodes` have reported it.
 fn add_up(by_node: &[Vec<Traffic>], nodes: usize, now: Timestamp) -> Vec<SecondOfTraffic> {
     let second = |age: usize| {
         let parts = by_node.iter().filter_map(|traffic| traffic.get(age));

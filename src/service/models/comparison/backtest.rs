@@ -32,6 +32,7 @@ impl Handle<admin::Backtest> for Service {
         let catalog = cx.catalog.clone();
         let now = self.grid.cluster_time().known()?;
         let stable = catalog.binding(&request.binding)?;
+        // This is the model under test, unless the binding runs it already.
         let other_model = match CandidateSource::from_parts(request.model.as_deref(), request.file.clone())? {
             Some(source) => cx.caller.check_candidate(stable, &source)?,
             None => None,
@@ -40,6 +41,8 @@ impl Handle<admin::Backtest> for Service {
         let task = JobTask::Backtest {
             binding: stable.name.clone(),
             request: Json::of(&request).to_string(),
+            // The identity lists the revisions and models that the request resolves to now. The job fails if
+            // they change.
             identity: Backtest::compile(&catalog, &request, now)?.identity(),
             other_model,
             // The primary of the home partition adds up the results, so a random one spreads jobs over the
@@ -47,6 +50,7 @@ impl Handle<admin::Backtest> for Service {
             home: PartitionId(fastrand::u16(..catalog.partition_count)),
         };
 
+        // `cx.act` is this call's audit record. The `None` says that the job updates no rows.
         cx.act.add_details(detail::job_request(
             &catalog,
             &stable.spec.map,
@@ -90,7 +94,8 @@ impl Handle<BacktestReport> for Service {
         let running = |_| Error::deadline(format!("job {id} is still running")).hint("ask again later");
         let job = tokio::time::timeout(limit, stopped).await.map_err(running)??;
 
-        // The grant may have been revoked during the wait.
+        // The grant may have been revoked during the wait. The need is indirect because the caller has not
+        // named the map, so a refusal must not reveal it.
         cx.check(Need::Indirect(Action::Read(&job.map_name)))?;
 
         let verb = if job.state == JobState::Paused { "resume" } else { "show" };
