@@ -327,6 +327,7 @@ impl<'a> Parser<'a, '_> {
             let error = Error::invalid("expected resources, got the manifest of a model");
             return Err(self.at(0, error.hint("deploy its directory with `embergrid model deploy`")));
         }
+        self.check_single_form(&root)?;
 
         if root.contains_key("resources") {
             self.resource_list(root)
@@ -357,6 +358,29 @@ impl<'a> Parser<'a, '_> {
                 Err(self.at(offset, error.hint(format!("this version reads `format = {FORMAT}`"))))
             }
         }
+    }
+
+    /// Refuses a document that has both the keys of a shorthand and a table `[KIND.NAME]`. Read as either
+    /// form, it would fail with an error about some key that is correct in the other.
+    fn check_single_form(&self, root: &DeTable<'a>) -> Result<()> {
+        let is_kind = |key: &str| self.kinds.iter().any(|syntax| syntax.kind == key);
+        let headers = root.iter().filter(|(key, value)| {
+            is_kind(key.get_ref()) && value.get_ref().is_table() && !is_section(value)
+        });
+        let plain_keys = root.iter().filter(|(_, value)| !value.get_ref().is_table());
+
+        let header = headers.map(|(kind, _)| kind).min_by_key(|kind| kind.span().start);
+        let plain_key = plain_keys.map(|(key, _)| key).min_by_key(|key| key.span().start);
+        let (Some(kind), Some(key)) = (header, plain_key) else { return Ok(()) };
+
+        let error = Error::invalid(format!(
+            "the file has a header `[{}.NAME]`, but its key `{}` is under no header",
+            kind.get_ref(),
+            shown_name(key.get_ref())
+        ));
+        let hint = "give every resource a header `[KIND.NAME]`; in a file of one resource without that header, \
+                    write a section as `[SECTION]`";
+        Err(self.at(kind.span().start, error.hint(hint)))
     }
 
     /// Looks up a kind that the document names at `offset`.
@@ -570,6 +594,17 @@ mod tests {
             refusal(&format!("{MAP}[binding.b]"), "map", Some("m")),
             format!("a.toml:3: expected only the map `m`, got the binding `b` too ({OWN_FILE_HINT})")
         );
+    }
+
+    #[test]
+    fn a_document_that_mixes_the_forms_is_refused() {
+        let text = "name = 'b'\ndeadline_ms = 5\n[outputs]\np = 'p'\n[binding.b.rollout]\nshadow = '1h'";
+        let expected =
+            "a.toml:5: the file has a header `[binding.NAME]`, but its key `name` is under no header";
+        assert!(refusal(text, "binding", None).starts_with(expected));
+
+        let document = Document::new("a.toml", text).unwrap();
+        assert!(declarations(&document, &kinds(), None).unwrap_err().to_string().starts_with(expected));
     }
 
     #[test]
