@@ -129,8 +129,7 @@ pub(super) fn text(job: &report::Job) -> String {
         None => String::new(),
         Some(rows) => format!(", {} not rescored because they have a decision", count(rows)),
     };
-    // Despite its name, `uncounted_rows` has the corrected rows whose old values the rolling features still
-    // count.
+    // Corrections that the windows have not counted: they keep the old values until a rebuild.
     let uncounted = match job.uncounted_rows {
         None => String::new(),
         Some(rows) => format!(", {} with a value that windows have counted", count(rows)),

@@ -147,12 +147,12 @@ impl Plan {
 
         let state = state.at(time.0);
         let late_ms = state.newest()?.saturating_sub(time.0);
-        if late_ms > state.lateness_ms(&self.layout) {
-            Some(Untimely::TooLate)
-        } else if late_ms > 0 {
-            Some(Untimely::Late)
-        } else {
+        if late_ms <= 0 {
             None
+        } else if late_ms > state.lateness_ms(&self.layout) {
+            Some(Untimely::TooLate)
+        } else {
+            Some(Untimely::Late)
         }
     }
 
