@@ -360,27 +360,27 @@ impl<'a> Parser<'a, '_> {
         }
     }
 
-    /// Refuses a document that has both the keys of a shorthand and a table `[KIND.NAME]`. Read as either
-    /// form, it would fail with an error about some key that is correct in the other.
+    /// Refuses a shorthand that also has a table `[KIND.NAME]`. Read as either form, it would fail with an
+    /// error about some key that is correct in the other.
     fn check_single_form(&self, root: &DeTable<'a>) -> Result<()> {
-        let is_kind = |key: &str| self.kinds.iter().any(|syntax| syntax.kind == key);
-        let headers = root.iter().filter(|(key, value)| {
-            is_kind(key.get_ref()) && value.get_ref().is_table() && !is_section(value)
-        });
-        let plain_keys = root.iter().filter(|(_, value)| !value.get_ref().is_table());
+        let is_text = |key: &&str| root.get(*key).is_some_and(|value| value.get_ref().is_str());
+        let Some(name_key) = self.kinds.iter().filter_map(|syntax| syntax.name_key).rfind(is_text) else {
+            return Ok(());
+        };
 
-        let header = headers.map(|(kind, _)| kind).min_by_key(|kind| kind.span().start);
-        let plain_key = plain_keys.map(|(key, _)| key).min_by_key(|key| key.span().start);
-        let (Some(kind), Some(key)) = (header, plain_key) else { return Ok(()) };
-
-        let error = Error::invalid(format!(
-            "the file has a header `[{}.NAME]`, but its key `{}` is under no header",
-            kind.get_ref(),
-            shown_name(key.get_ref())
-        ));
-        let hint = "give every resource a header `[KIND.NAME]`; in a file of one resource without that header, \
-                    write a section as `[SECTION]`";
-        Err(self.at(kind.span().start, error.hint(hint)))
+        for Syntax { kind, .. } in self.kinds {
+            if let Some(resources) = root.get(*kind)
+                && resources.get_ref().is_table()
+            {
+                let message = format!(
+                    "the file has a header `[{kind}.NAME]`, but its key `{name_key}` is under no header"
+                );
+                let hint = "give every resource a header `[KIND.NAME]`; in a file of one resource without that \
+                            header, write a section as `[SECTION]`";
+                return Err(self.at(resources.span().start, Error::invalid(message).hint(hint)));
+            }
+        }
+        Ok(())
     }
 
     /// Looks up a kind that the document names at `offset`.
@@ -424,10 +424,12 @@ impl<'a> Parser<'a, '_> {
     fn tables(&self, root: DeTable<'a>) -> Result<Vec<Declaration<'a>>> {
         let mut declared = Vec::new();
         for (kind, resources) in &root {
+            let is_misspelt =
+                || nearest(kind.get_ref(), self.kinds.iter().map(|syntax| syntax.kind)).is_some();
             let syntax = match self.syntax(kind.get_ref(), kind.span().start) {
                 Ok(syntax) => syntax,
                 // For example `[rolling]`, as in a shorthand, where `[map.payments.rolling]` is meant.
-                Err(error) if is_section(resources) => {
+                Err(error) if is_section(resources) && !is_misspelt() => {
                     let header = format!("[KIND.NAME.{}]", shown_name(kind.get_ref()));
                     return Err(error.hint(format!("a section's header names its resource: `{header}`")));
                 }
@@ -605,6 +607,15 @@ mod tests {
 
         let document = Document::new("a.toml", text).unwrap();
         assert!(declarations(&document, &kinds(), None).unwrap_err().to_string().starts_with(expected));
+    }
+
+    #[test]
+    fn a_misspelt_key_or_kind_is_not_taken_for_another_form() {
+        let stray = refusal(&format!("\nfromat = 1\n{MAP}"), "map", Some("m"));
+        assert!(stray.starts_with("a.toml:2: there is no kind `fromat`"), "{stray}");
+
+        let misspelt = refusal(&format!("{MAP}[bindng]\nmap = 'm'"), "map", Some("m"));
+        assert_eq!(misspelt, "a.toml:3: there is no kind `bindng` (did you mean `binding`?)");
     }
 
     #[test]
