@@ -98,6 +98,37 @@ fn a_downloaded_encoder_fills_a_vector_column_on_every_node() {
 }
 
 #[test]
+fn stored_texts_and_searches_get_their_own_prompts() {
+    let dir = tempfile::tempdir().unwrap();
+    let model = dir.path().join("prompted");
+    for file in ["config.json", "modules.json", "tokenizer.json", "1_Pooling/config.json", "onnx/model.onnx"]
+    {
+        fs::create_dir_all(model.join(file).parent().unwrap()).unwrap();
+        fs::write(model.join(file), fixture(&format!("encoder/{file}"))).unwrap();
+    }
+    let library = json!({"prompts": {"query": "the kettle ", "passage": "the "}});
+    fs::write(model.join("config_sentence_transformers.json"), library.to_string()).unwrap();
+
+    let node = Node::start(&[]);
+    let [model, rows, out] =
+        ["prompted", "tickets.csv", "out"].map(|name| dir.path().join(name).display().to_string());
+    fs::write(&rows, "id,body\n1,kettle leaks\n").unwrap();
+    let init = node.run(&["init", &model, "--rows", &rows, "--key", "id", "--out", &out]);
+    assert!(init.stderr.contains("body => as_query('your query')"), "{}", init.stderr);
+    let written = init.json();
+    follow(&node, &Vec::<String>::deserialize(&written["commands"]).unwrap());
+
+    // With its prompt, each of the two texts is "the kettle leaks".
+    let embeddings = expected("texts.json", "/expected/encoder~1tokenizer.json/embeddings");
+    let stored = || node.run(&["map", "get", "tickets", "1"]).json()["row"]["embedding"].take();
+    eventually(|| !stored().is_null());
+    assert_close(&stored(), &embeddings[0]);
+    let statement =
+        "SELECT predict('prompted', 'embedding', body => as_query('leaks')) AS query FROM tickets";
+    assert_close(&node.run(&["sql", statement]).lines()[0]["query"], &embeddings[0]);
+}
+
+#[test]
 fn images_get_labels_and_a_damaged_one_is_refused_alone() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data").display().to_string();

@@ -37,7 +37,7 @@ fn load(path: &str, processing: &Processing<'_>, options: &Options) -> Result<Mo
 }
 
 fn text(tokenizer: &str) -> Text<'_> {
-    Text { tokenizer, is_pair: false, max_tokens: 16, prefix: "" }
+    Text { tokenizer, is_pair: false, max_tokens: 16, prefix: "", query_prefix: None }
 }
 
 fn encoder(text: Text<'_>, output: &str, head: Head<'_>) -> Result<Model, String> {

@@ -94,16 +94,38 @@ def test_a_cross_encoder_reads_pairs(grid, name):
 def test_all_modules_and_the_prompt_of_an_encoder_are_kept(grid, name, tiny):
     pooling = modules.Pooling(8, ("max", "mean"))
     layers = [modules.Transformer(tiny, do_lower_case=True), pooling, modules.Dense(16, 6)]
-    model = SentenceTransformer(modules=layers, prompts={"query": "query: "}, default_prompt_name="query", truncate_dim=4)
+    model = SentenceTransformer(modules=layers, prompts={"topic": "topic: "}, default_prompt_name="topic", truncate_dim=4)
 
     async def deploy():
         async with await embergrid.connect_async(grid.address, timeout=600) as other:
             await other.deploy(name, model, sample=SAMPLE)
 
-    asyncio.run(deploy())
+    with pytest.warns(UserWarning, match="topic: "):
+        asyncio.run(deploy())
     assert_allclose(np.stack(grid.predict(name, ROWS)[name]), model.encode(TEXTS), atol=TOLERANCE)
     pooling.include_prompt = False
+    model.prompts = {"query": "query: "}
+    model.default_prompt_name = None
     with pytest.raises(embergrid.ExportError, match="its prompt"):
+        grid.deploy(name, model, sample=SAMPLE)
+
+
+@pytest.mark.filterwarnings("ignore:stored texts get")
+@pytest.mark.parametrize("document", ["document", "passage", None])
+def test_stored_texts_and_searches_get_their_own_prompts(grid, name, tiny, document):
+    prompts = {"query": "question: "} | ({document: "answer: "} if document else {})
+    layers = [modules.Transformer(tiny), modules.Pooling(8)]
+    model = SentenceTransformer(modules=layers, prompts=prompts, default_prompt_name="query")
+    grid.deploy(name, model, sample=SAMPLE)
+
+    stored = grid.score_on_write(name, key="id", model=name, sample=ROWS, deadline=60).put_all(ROWS)
+    compare("documents", np.stack(stored[name]), model.encode_document(TEXTS, prompt_name=document))
+    search = f"SELECT predict('{name}', 'embedding', text => as_query(:q)) AS vector FROM {name} LIMIT 1"
+    [found] = grid.sql(search, q="it leaks").to_list()
+    compare("query", np.array(found["vector"]), model.encode_query("it leaks"))
+
+    model[0].query_length = 8
+    with pytest.raises(embergrid.ExportError, match="query_length"):
         grid.deploy(name, model, sample=SAMPLE)
 
 

@@ -2,7 +2,7 @@
 
 import unicodedata
 from collections.abc import Callable, Collection
-from typing import Any
+from typing import Any, NamedTuple
 
 import pandas as pd
 
@@ -20,6 +20,8 @@ OPEN_DIMENSIONS = ("rows", "tokens")
 MAX_ROWS = 32
 #: transformers gives a larger `model_max_length` to a tokenizer that has no limit.
 MAX_TOKENS = 1_000_000
+#: Begins a text that is a search query. SQL's `as_query` adds it.
+QUERY_MARK = "\ufdd0query:"
 VARIANTS: list[Callable[[str], str]] = [
     lambda text: "",
     lambda text: " \t\r\n",
@@ -33,6 +35,17 @@ VARIANTS: list[Callable[[str], str]] = [
     lambda text: f"[CLS] [SEP] [MASK] [UNK] <s> </s> <mask> {text}",
     lambda text: f"don't e-mail a_b@c.org ($1,234.50)?! {'x' * 120}",
 ]
+
+
+class Prompts(NamedTuple):
+    """The texts that precede what a model reads."""
+
+    document: str = ""
+    #: None: the model does not tell queries from documents.
+    query: str | None = None
+
+
+NO_PROMPTS = Prompts()
 
 
 def rows(sample: Sample, widths: Collection[int]) -> Sample:
@@ -58,7 +71,7 @@ def tensors(encoded: Any) -> dict[str, Any]:
     return found
 
 
-def media(tokenizer: Any, sample: Sample, max_tokens: int | None, prefix: str = "") -> Media:
+def media(tokenizer: Any, sample: Sample, max_tokens: int | None, prompts: Prompts = NO_PROMPTS) -> Media:
     """Describes a tokenizer of transformers."""
     if not hasattr(tokenizer, "backend_tokenizer"):
         raise ExportError(
@@ -70,17 +83,24 @@ def media(tokenizer: Any, sample: Sample, max_tokens: int | None, prefix: str = 
     if max_tokens is None or max_tokens > MAX_TOKENS:
         raise ExportError("the model has no limit on the length of a text", "set its tokenizer's `model_max_length`")
     features = list(sample.frame)
-    settings = {"tokenizer": TOKENIZER, "features": features, "max_tokens": max_tokens, "prefix": prefix}
+    settings = {"tokenizer": TOKENIZER, "features": features, "max_tokens": max_tokens, "prefix": prompts.document}
+    if prompts.query not in (None, prompts.document):
+        settings["query_prefix"] = prompts.query
     files = {TOKENIZER: tokenizer.backend_tokenizer.to_str().encode()}
-    return Media(Input("text", "str", features, False), settings, files, lambda golden: _probes(golden, max_tokens))
+    text = Input("text", "str", features, False)
+    return Media(text, settings, files, lambda golden: _probes(golden, max_tokens, prompts))
 
 
-def _probes(golden: Golden, max_tokens: int) -> list[Probes]:
-    """Each variant in each column, a text that is cut, and for pairs two that are cut together."""
+def _probes(golden: Golden, max_tokens: int, prompts: Prompts) -> list[Probes]:
+    """Each variant in each column, a text that is cut, some queries, and for pairs two that are cut together."""
     frame = golden.sample.frame.head(1)
     long = " ".join(str(number) for number in range(max_tokens))
     variants = {name: [*(vary(values.iloc[0][:200]) for vary in VARIANTS), long] for name, values in frame.items()}
     kinds = [described(frame, [Change(0, name, text) for name, texts in variants.items() for text in texts])]
     if len(variants) > 1:
         kinds.append((pd.DataFrame({name: [long] for name in variants}), ["a row of two long texts"]))
+    if prompts.query is not None:
+        [name] = frame
+        queries = [Change(0, name, QUERY_MARK + text) for text in (frame[name].iloc[0], "", long)]
+        kinds.append(described(frame, queries))
     return answered(golden, kinds)

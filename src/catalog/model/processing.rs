@@ -68,10 +68,14 @@ fn output_settings(output: &OutputFile) -> Vec<String> {
 
 impl TextFile {
     fn settings(&self) -> String {
-        match self.prefix.as_str() {
-            "" => format!("max_tokens = {}", self.max_tokens),
-            prefix => format!("max_tokens = {}, prefix = \"{prefix:.64}\"", self.max_tokens),
+        let mut settings = vec![format!("max_tokens = {}", self.max_tokens)];
+        if !self.prefix.is_empty() {
+            settings.push(format!("prefix = \"{:.64}\"", self.prefix));
         }
+        if let Some(query_prefix) = &self.query_prefix {
+            settings.push(format!("query_prefix = \"{query_prefix:.64}\""));
+        }
+        settings.join(", ")
     }
 }
 
@@ -108,6 +112,9 @@ pub struct TextFile {
     /// Precedes the first feature's text.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub prefix: String,
+    /// Precedes it instead if the text is a search query, as from SQL's `AS_QUERY`. By default `prefix`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub query_prefix: Option<String>,
 }
 
 /// The section `[image]`: a decoder fills the graph's input of pixels.

@@ -404,6 +404,7 @@ fn pretrained_notes(sketch: &Sketch<'_>, pretrained: &Pretrained) -> Vec<String>
     if pretrained.is_guessed {
         notes.push(format!("The manifest is a guess: {}", pretrained::GUESS));
     }
+    notes.extend(pretrained.prompts_note());
 
     let Some(score) = scores.columns.iter().find(|score| score.stored) else { return notes };
     let sql = |statement: String| format!("\n  embergrid sql \"{}\"", statement.replace('"', "\\\""));
@@ -416,8 +417,8 @@ fn pretrained_notes(sketch: &Sketch<'_>, pretrained: &Pretrained) -> Vec<String>
     ));
 
     if let (Kind::Vector(_), [feature]) = (score.kind, &features.columns()[..]) {
-        let vector =
-            format!("predict('{model}@{ALIAS}', '{output}', {} => 'your query')", identifier(feature));
+        let query = if pretrained.tokenizer.is_some() { "as_query('your query')" } else { "'your query'" };
+        let vector = format!("predict('{model}@{ALIAS}', '{output}', {} => {query})", identifier(feature));
         let search =
             sql(format!("SELECT __key FROM {map} ORDER BY cosine_distance({column}, {vector}) LIMIT 5"));
         notes.push(format!("Then search:{search}"));

@@ -112,6 +112,12 @@ pub(super) const TABLE: &[Entry] = &[
     entry(&["abs"], Callee::Math(Math::Abs), "ABS(x)", "the absolute value"),
     entry(&["acos"], Callee::Math(Math::Acos), "ACOS(x)", "the inverse cosine, in radians"),
     entry(&["acosh"], Callee::Math(Math::Acosh), "ACOSH(x)", "the inverse hyperbolic cosine"),
+    entry(
+        &["as_query"],
+        Callee::Text(Text::AsQuery),
+        "AS_QUERY(text)",
+        "the text, marked so that a model of texts gives it the prompt of search queries",
+    ),
     entry(&["asin"], Callee::Math(Math::Asin), "ASIN(x)", "the inverse sine, in radians"),
     entry(&["asinh"], Callee::Math(Math::Asinh), "ASINH(x)", "the inverse hyperbolic sine"),
     entry(&["atan"], Callee::Math(Math::Atan), "ATAN(x)", "the inverse tangent, in radians"),

@@ -6,6 +6,7 @@
 
 use std::{borrow::Cow, ops::Range};
 
+use embergrid_types::QUERY_MARK;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
@@ -24,6 +25,7 @@ const MATCH_STEPS: usize = 20;
 /// A function whose first argument is a text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Text {
+    AsQuery,
     Hash,
     InNetwork,
     Left,
@@ -52,7 +54,7 @@ impl Text {
             Text::Length => (&[&[Str], &[Bytes]], Int, "one text or bytes"),
             Text::InNetwork => (&[&[Str, Str]], Bool, "two texts"),
             Text::Left | Text::Network | Text::Right => (&[&[Str, Int]], Str, "a text and an integer"),
-            Text::Lower | Text::Upper => (&[&[Str]], Str, "one text"),
+            Text::AsQuery | Text::Lower | Text::Upper => (&[&[Str]], Str, "one text"),
             Text::Ltrim | Text::Rtrim | Text::Trim => (&[&[Str], &[Str, Str]], Str, "one or two texts"),
             Text::Md5 => (&[&[Str], &[Bytes]], Str, "one text or bytes"),
             Text::Position => (&[&[Str, Str]], Int, "two texts"),
@@ -115,6 +117,10 @@ impl Text {
         row_input.spend(self.steps(bytes))?;
 
         Ok(match (self, arguments) {
+            (Text::AsQuery, [Str(text)]) => {
+                check_length(QUERY_MARK.len() + text.len())?;
+                Str(format!("{QUERY_MARK}{text}").into())
+            }
             (Text::Hash, [value]) if let Some(bytes) = value.as_bytes() => Int(hash(bytes)),
             (Text::Hash, [Int(number)]) => Int(hash(number.to_string().as_bytes())),
             (Text::InNetwork, [Str(address), Str(within)]) => Bool(network::contains(within, address)?),

@@ -36,6 +36,8 @@ pub struct Text<'a> {
     pub max_tokens: usize,
     /// Precedes the first text of each row.
     pub prefix: &'a str,
+    /// Precedes it instead if it is marked as a search query. `None`: queries get `prefix` too.
+    pub query_prefix: Option<&'a str>,
 }
 
 impl Text<'_> {
@@ -57,6 +59,9 @@ impl Text<'_> {
             int("max_tokens", self.max_tokens as i64),
             string("prefix", self.prefix),
         ];
+        if let Some(query_prefix) = self.query_prefix {
+            attributes.push(string("query_prefix", query_prefix));
+        }
         if let Some(rows) = table_rows(editor.graph(), INPUTS[0]) {
             attributes.push(int("table_rows", rows));
         }

@@ -79,7 +79,13 @@ pub(super) fn outputs(manifest: &Manifest) -> Vec<OutputFile> {
 }
 
 fn text<'a>(file: &'a TextFile, tokenizer: &'a str) -> Text<'a> {
-    Text { tokenizer, is_pair: file.features.len() == 2, max_tokens: file.max_tokens, prefix: &file.prefix }
+    Text {
+        tokenizer,
+        is_pair: file.features.len() == 2,
+        max_tokens: file.max_tokens,
+        prefix: &file.prefix,
+        query_prefix: file.query_prefix.as_deref(),
+    }
 }
 
 fn image(file: &ImageFile) -> Image {

@@ -136,6 +136,18 @@ impl Pretrained {
         rewrite(&self.manifest(&[]), model, tokenizer, &Limits::default())
     }
 
+    /// A sentence that says which prompts the model's texts get; `None` if they get none.
+    pub(super) fn prompts_note(&self) -> Option<String> {
+        let TextFile { prefix, query_prefix, .. } = self.sections.text.as_ref()?;
+        match query_prefix {
+            Some(query_prefix) => Some(format!(
+                "Stored texts get the prompt {prefix:?}, and a text in `as_query(..)` gets {query_prefix:?}."
+            )),
+            None if prefix.is_empty() => None,
+            None => Some(format!("Every text gets the prompt {prefix:?}.")),
+        }
+    }
+
     /// The columns to read if none are named: those of the previous version, or else those with the longest
     /// cells.
     pub(super) fn guess_columns(&self, table: &Table, previous: &[String]) -> Result<Vec<String>> {

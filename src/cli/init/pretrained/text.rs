@@ -16,6 +16,55 @@ use super::{Overrides, TOKENIZER, classifier, json, logits, number, unsupported}
 /// These architectures number their positions from 2, so they take two tokens fewer than they have positions.
 const OFFSET_POSITIONS: [&str; 4] = ["camembert", "mpnet", "roberta", "xlm-roberta"];
 
+/// The names of the prompt of documents, in the order in which `encode_document` tries them.
+const DOCUMENT_PROMPTS: [&str; 3] = ["document", "passage", "corpus"];
+
+/// The texts that precede what a model reads.
+#[derive(Debug, PartialEq, Eq)]
+struct Prompts<'a> {
+    document: &'a str,
+    query: &'a str,
+}
+
+impl<'a> Prompts<'a> {
+    /// The default prompt of config_sentence_transformers.json, for every text.
+    fn by_default(library: &'a Value) -> Result<Self> {
+        let Some(name) = library["default_prompt_name"].as_str() else {
+            return Ok(Prompts { document: "", query: "" });
+        };
+
+        // The library defines `query` and `document` itself, as empty, if the file does not.
+        let prompt = library["prompts"].get(name);
+        if prompt.is_none() && !["query", "document"].contains(&name) {
+            return Err(Error::invalid(format!(
+                "config_sentence_transformers.json has no prompt `{name}`, which is its `default_prompt_name`"
+            ))
+            .hint("add it to `prompts`, or set the name to null"));
+        }
+        let prompt = prompt.and_then(Value::as_str).unwrap_or_default();
+        Ok(Prompts { document: prompt, query: prompt })
+    }
+
+    /// The prompts of `encode_document` and `encode_query`. A model that has neither keeps its default.
+    fn for_search(library: &'a Value) -> Result<Self> {
+        let default = Prompts::by_default(library)?;
+
+        // The library saves an empty `query` and `document` with every model, also beside a `passage`. So an
+        // empty prompt counts as absent.
+        let named = |name: &str| library["prompts"][name].as_str().filter(|prompt| !prompt.is_empty());
+        let document = DOCUMENT_PROMPTS.into_iter().find_map(named);
+        let query = named("query");
+        if document.is_none() && query.is_none() {
+            return Ok(default);
+        }
+        Ok(Prompts { document: document.unwrap_or_default(), query: query.unwrap_or_default() })
+    }
+
+    fn are_empty(&self) -> bool {
+        self.document.is_empty() && self.query.is_empty()
+    }
+}
+
 /// Derives the manifest's `[text]` section and its output. `config` is the directory's `config.json`, and
 /// `outputs` are the names of the graph's outputs.
 pub(super) fn describe(
@@ -30,6 +79,9 @@ pub(super) fn describe(
 
     let settings = [
         (encoder["do_lower_case"] == true, "`do_lower_case` of sentence_bert_config.json"),
+        (!encoder["query_length"].is_null(), "`query_length` of sentence_bert_config.json"),
+        (!encoder["document_length"].is_null(), "`document_length` of sentence_bert_config.json"),
+        (!encoder["query_expansion"].is_null(), "`query_expansion` of sentence_bert_config.json"),
         (!library["truncate_dim"].is_null(), "`truncate_dim` of config_sentence_transformers.json"),
         (tokenizer["truncation_side"] == "left", "`truncation_side` of tokenizer_config.json"),
     ];
@@ -38,9 +90,12 @@ pub(super) fn describe(
     }
 
     let cross_activation = cross_activation(config, &library)?;
-    let mut output = match logits(config, outputs) {
+    let logits = logits(config, outputs);
+    let prompts =
+        if logits.is_some() { Prompts::by_default(&library)? } else { Prompts::for_search(&library)? };
+    let mut output = match logits {
         Some(name) => classifier(name, config),
-        None => embedding(dir, outputs)?,
+        None => embedding(dir, outputs, &prompts)?,
     };
     output.activation = cross_activation.unwrap_or(output.activation);
 
@@ -63,12 +118,12 @@ pub(super) fn describe(
         Some(max_tokens) => max_tokens,
         None => longest_input(config, &tokenizer)?,
     };
-    let prompt = library["default_prompt_name"].as_str().and_then(|name| library["prompts"][name].as_str());
     let text = TextFile {
         tokenizer: TOKENIZER.to_owned(),
         features: vec![String::new(); texts],
         max_tokens,
-        prefix: prompt.unwrap_or_default().to_owned(),
+        prefix: prompts.document.to_owned(),
+        query_prefix: (prompts.query != prompts.document).then(|| prompts.query.to_owned()),
     };
     Ok((text, output))
 }
@@ -103,7 +158,7 @@ fn longest_input(config: &Value, tokenizer: &Value) -> Result<usize> {
 
 /// Describes an embedding output by the steps in `modules.json`. Without that file, sentence-transformers
 /// takes the mean over the tokens.
-fn embedding(dir: &Path, outputs: &[String]) -> Result<OutputFile> {
+fn embedding(dir: &Path, outputs: &[String], prompts: &Prompts<'_>) -> Result<OutputFile> {
     let is_tokens = |name: &&String| ["last_hidden_state", "token_embeddings"].contains(&name.as_str());
     let name = outputs.iter().find(is_tokens).or(outputs.first()).cloned().unwrap_or_default();
     let mut output = OutputFile { name, pooling: Some(Pooling::Mean), ..OutputFile::default() };
@@ -114,7 +169,13 @@ fn embedding(dir: &Path, outputs: &[String]) -> Result<OutputFile> {
         match kind.rsplit('.').next() {
             Some("Transformer") => {}
             Some("Pooling") => {
-                output.pooling = Some(pooling(&json(dir, &format!("{path}/config.json"))?, path)?)
+                let config = json(dir, &format!("{path}/config.json"))?;
+
+                // The library then pools only the tokens after the prompt, also to find the first token.
+                if config["include_prompt"] == false && !prompts.are_empty() {
+                    return Err(unsupported(format_args!("`include_prompt = false` of {path}/config.json")));
+                }
+                output.pooling = Some(pooling(&config, path)?);
             }
             Some("Normalize") => output.normalize = true,
             _ => return Err(unsupported(format_args!("the module `{kind}` of modules.json"))),
@@ -133,7 +194,7 @@ fn pooling(config: &Value, path: &str) -> Result<Pooling> {
     let flags = keys.iter().filter(|(_, is_set)| **is_set == true);
     let flags = flags.filter_map(|(key, _)| key.strip_prefix("pooling_mode_"));
     match Vec::from_iter(flags.chain(config["pooling_mode"].as_str()))[..] {
-        ["mean" | "mean_tokens"] if config["include_prompt"] != false => Ok(Pooling::Mean),
+        ["mean" | "mean_tokens"] => Ok(Pooling::Mean),
         ["cls" | "cls_token"] => Ok(Pooling::First),
         _ => Err(unsupported(format_args!("the pooling of {path}/config.json"))),
     }
@@ -176,6 +237,36 @@ mod tests {
             (("tokenizer_config.json", json!({"truncation_side": "left"})), "truncation_side"),
         ] {
             assert!(described(&one, 0, file).unwrap_err().message.contains(says), "{says}");
+        }
+    }
+
+    #[test]
+    fn prompts_are_found_under_all_their_names() {
+        for (prompts, default, document, query) in [
+            (json!({"query": "q", "document": "d", "passage": "p"}), None, "d", "q"),
+            (json!({"query": "q", "document": "", "corpus": "c", "passage": "p"}), None, "p", "q"),
+            (json!({"corpus": "c"}), None, "c", ""),
+            (json!({"query": "q"}), Some("query"), "", "q"),
+            (json!({"query": "", "document": null, "topic": "t"}), Some("topic"), "t", "t"),
+            (json!({"topic": "t"}), None, "", ""),
+            (Value::Null, Some("document"), "", ""),
+        ] {
+            let library = json!({"prompts": prompts, "default_prompt_name": default});
+            assert_eq!(Prompts::for_search(&library), Ok(Prompts { document, query }), "{library}");
+        }
+        assert!(Prompts::for_search(&json!({"default_prompt_name": "topic"})).is_err());
+    }
+
+    #[test]
+    fn pooling_that_leaves_out_a_prompt_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        let write = |file: &str, content: Value| std::fs::write(dir.path().join(file), content.to_string());
+        write("modules.json", json!([{"type": "Pooling", "path": "."}])).unwrap();
+        for mode in ["mean", "cls"] {
+            write("config.json", json!({"pooling_mode": mode, "include_prompt": false})).unwrap();
+            let error = embedding(dir.path(), &[], &Prompts { document: "", query: "q" }).unwrap_err();
+            assert!(error.message.contains("include_prompt"), "{error}");
+            assert!(embedding(dir.path(), &[], &Prompts { document: "", query: "" }).is_ok());
         }
     }
 

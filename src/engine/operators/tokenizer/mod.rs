@@ -11,7 +11,7 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
-use embergrid_types::count;
+use embergrid_types::{QUERY_MARK, count};
 use smallvec::smallvec;
 use tokenizers::{EncodeOptions, Encoding, Inputs, Tokenizer, TruncationParams};
 
@@ -74,6 +74,8 @@ struct Encoder {
     max_tokens: usize,
     /// Text that is prepended to the first text of each row.
     prefix: String,
+    /// Takes the place of `prefix`, and of the mark, in a text that begins with [`QUERY_MARK`].
+    query_prefix: String,
     max_text_bytes: usize,
 }
 
@@ -115,8 +117,16 @@ impl Encoder {
             max_text_bytes.saturating_mul(BUFFER_BYTES).saturating_add(table_bytes + CACHE_BYTES);
         budget::hold(held_bytes).map_err(Refusal::invalid)?;
 
-        let prefix = spec.text("prefix", "")?.to_owned();
-        Ok(Encoder { tokenizer: Mutex::new(tokenizer), bounds, max_tokens, prefix, max_text_bytes })
+        let prefix = spec.text("prefix", "")?;
+        let query_prefix = spec.text("query_prefix", prefix)?.to_owned();
+        Ok(Encoder {
+            tokenizer: Mutex::new(tokenizer),
+            bounds,
+            max_tokens,
+            prefix: prefix.to_owned(),
+            query_prefix,
+            max_text_bytes,
+        })
     }
 
     /// Tokenizes a row of one text or a pair of texts. Only the longer text of a pair is shortened
@@ -128,7 +138,10 @@ impl Encoder {
         Error::limit("the length of a text in bytes", row.longest_text().unwrap_or(0), self.max_text_bytes)
             .map_err(|error| error.to_string())?;
 
-        let first = format!("{}{first}", self.prefix);
+        let first = match first.strip_prefix(QUERY_MARK) {
+            Some(query) => format!("{}{query}", self.query_prefix),
+            None => format!("{}{first}", self.prefix),
+        };
         let (first, second) = match texts.get(1).map(String::as_str) {
             None => (self.shortened(&first, "")?, None),
             Some(second) if second.len() > first.len() => {
