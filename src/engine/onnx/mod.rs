@@ -7,6 +7,7 @@
 mod attribute;
 mod build;
 pub(super) mod edit;
+pub(super) mod embedding;
 mod external;
 mod function;
 mod port;
@@ -32,7 +33,8 @@ pub(super) fn decode(bytes: &[u8], limits: &Limits) -> Result<Graph, Error> {
     }
 
     let census = scan::scan(bytes, limits)?;
-    let model = proto::ModelProto::decode(bytes).map_err(|error| unreadable(error.to_string()))?;
+    let mut model = proto::ModelProto::decode(bytes).map_err(|error| unreadable(error.to_string()))?;
+    embedding::mark_lookups(&mut model);
 
     let mut graph = build::graph(model, census, limits)?;
     processing::type_images(&mut graph);

@@ -75,7 +75,13 @@ pub(crate) mod functions {
     }
 
     pub(crate) fn file(graph: GraphProto, functions: Vec<FunctionProto>) -> Vec<u8> {
-        let model = ModelProto { ir_version: 8, opset_import: imports(), graph: Some(graph), functions };
+        let model = ModelProto {
+            ir_version: 8,
+            opset_import: imports(),
+            graph: Some(graph),
+            functions,
+            ..ModelProto::default()
+        };
         model.encode_to_vec()
     }
 }

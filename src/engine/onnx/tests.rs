@@ -144,7 +144,7 @@ fn every_unsupported_operator_is_named() {
 fn versions_that_are_not_known_are_refused() {
     let graph = graph(vec![node("Neg", &["x"], "y")]);
     let opset_import = vec![OperatorSetIdProto { domain: String::new(), version: 999 }];
-    let model = ModelProto { ir_version: 8, opset_import, graph: Some(graph), functions: Vec::new() };
+    let model = ModelProto { ir_version: 8, opset_import, graph: Some(graph), ..ModelProto::default() };
     let error =
         Model::load(&model.encode_to_vec(), Format::Onnx, &Options::default()).expect_err("it is refused");
     assert!(matches!(error, Error::Unsupported { operators, .. } if operators == ["ai.onnx:Neg"]));

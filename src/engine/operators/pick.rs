@@ -7,7 +7,8 @@
 use std::borrow::Cow;
 
 use super::{
-    super::{TensorView, plan::Reason},
+    super::{TensorView, onnx::embedding::IS_EMBEDDING, plan::Reason},
+    Spec,
     broadcast::{Dims, Runs, row_major},
 };
 
@@ -39,6 +40,43 @@ pub(super) fn indices(view: TensorView<'_>, size: usize) -> Result<Vec<usize>, R
         TensorView::I64 { data, .. } => checked(data, size),
         TensorView::I32 { data, .. } => checked(data, size),
         other => Err(format!("expected indices of type i32 or i64, got {}", other.dtype())),
+    }
+}
+
+/// What a negative index means to a Gather.
+#[derive(Clone, Copy)]
+pub(super) enum Negative {
+    /// It counts from the end, as ONNX specifies.
+    FromEnd,
+    /// It is an error, as in an embedding of PyTorch.
+    Refused,
+}
+
+impl Negative {
+    pub(super) fn of_gather(spec: &Spec<'_>) -> Negative {
+        // A constant index is the model's own, as in `layer.weight[-1]`, and not an id from a row.
+        if spec.has_attribute(IS_EMBEDDING) && spec.constant(1).is_none() {
+            Negative::Refused
+        } else {
+            Negative::FromEnd
+        }
+    }
+
+    /// Resolves a tensor of indices into an axis of `size`.
+    pub(super) fn resolve(self, view: TensorView<'_>, size: usize) -> Result<Vec<usize>, Reason> {
+        let refused = match (self, view) {
+            (Negative::Refused, TensorView::I64 { data, .. }) => data.iter().copied().find(|at| *at < 0),
+            (Negative::Refused, TensorView::I32 { data, .. }) => {
+                data.iter().copied().map(i64::from).find(|at| *at < 0)
+            }
+            _ => None,
+        };
+        match refused {
+            Some(index) => Err(format!(
+                "the embedding index {index} is negative: expected at least 0 and less than {size}"
+            )),
+            None => indices(view, size),
+        }
     }
 }
 

@@ -19,7 +19,7 @@ use super::{
     },
     Refusal, Spec, axis,
     broadcast::{Dims, Runs, bounded, broadcast, elements, row_major, strides},
-    pick::{around, element_offsets, found, indices, ints, pick, walked},
+    pick::{Negative, around, element_offsets, found, ints, pick, walked},
 };
 
 pub(super) fn first_type(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
@@ -61,13 +61,14 @@ pub(super) fn where_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
 
 pub(super) fn gather(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let at = spec.int("axis", 0)?;
+    let negative = Negative::of_gather(spec);
     let limits = *spec.limits();
     Ok(Kernel::host(move |args| {
         let view = args.view(0)?;
         let chosen = args.view(1)?;
         let old = view.shape();
         let at = axis(at, old.len())?;
-        let indices = indices(chosen, old[at])?;
+        let indices = negative.resolve(chosen, old[at])?;
         let shape = [&old[..at], chosen.shape(), &old[at + 1..]].concat();
         bounded(&shape, &limits)?;
 

@@ -11,13 +11,14 @@ use crate::{
     operators::{
         Refusal, Spec, axis,
         broadcast::bounded,
-        pick::{element_offsets, indices, ints},
+        pick::{Negative, element_offsets, ints},
         scatter::slices,
     },
 };
 
 pub(in crate::operators) fn gather(spec: &Spec<'_>) -> Built {
     let at = spec.int("axis", 0)?;
+    let negative = Negative::of_gather(spec);
     let limits = *spec.limits();
     kernel(move |operands| {
         let x = operands.get(0)?;
@@ -26,7 +27,7 @@ pub(in crate::operators) fn gather(spec: &Spec<'_>) -> Built {
         let shape = [&x.shape()[..at], chosen.shape(), &x.shape()[at + 1..]].concat();
         bounded(&shape, &limits)?;
 
-        x.select(at, &indices(chosen, x.shape()[at])?)?.reshape(&shape)
+        x.select(at, &negative.resolve(chosen, x.shape()[at])?)?.reshape(&shape)
     })
 }
 

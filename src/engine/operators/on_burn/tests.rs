@@ -179,7 +179,7 @@ fn model(
     graph.input = names.iter().zip(inputs).map(|(name, tensor)| port(name, element(tensor))).collect();
     graph.output = vec![port("y", element::FLOAT)];
     let opset_import = vec![OperatorSetIdProto { domain: String::new(), version: 23 }];
-    let file = ModelProto { ir_version: 8, opset_import, graph: Some(graph), functions: Vec::new() };
+    let file = ModelProto { ir_version: 8, opset_import, graph: Some(graph), ..ModelProto::default() };
     Model::load(&file.encode_to_vec(), Format::Onnx, options)
 }
 
