@@ -66,6 +66,7 @@ class AsyncGrid:
         *,
         sample: Any,
         features: Sequence[str] | None = None,
+        example: Any = None,
         reference: Any = None,
         alias: str | None = None,
         force: bool = False,
@@ -81,7 +82,9 @@ class AsyncGrid:
         from ._export.reference import Reference
         from ._export.upload import upload
 
-        exported = await self._session.compute(lambda: export(model, sample, features, converters or {}, nulls))
+        exported = await self._session.compute(
+            lambda: export(model, sample, features, converters or {}, nulls, example)
+        )
         if classes is not None:
             exported = exported.with_classes(classes)
         if trained_until is not None:

@@ -1,5 +1,6 @@
 """A common interface to pandas, polars and Arrow frames. Results have the type of the input."""
 
+import math
 import sys
 from abc import ABC, abstractmethod
 from collections import Counter
@@ -92,13 +93,14 @@ class RecordsFrame(PandasFrame):
 
 
 class NumpyFrame(PandasFrame):
-    """A matrix, whose columns are called x0, x1, .. as in scikit-learn."""
+    """Arrays with the same rows. Their elements are the columns x0, x1, .. as in scikit-learn, in row-major order."""
 
-    def __init__(self, matrix: Any) -> None:
-        if matrix.ndim != 2:
-            hint = "give it the shape (rows, features); or for sequences, a frame with a column of flat vectors"
-            raise InvalidError(f"the array has the shape {matrix.shape}", hint)
-        super().__init__(pd.DataFrame(matrix).add_prefix("x"))
+    def __init__(self, *arrays: Any) -> None:
+        if any(each.ndim == 0 or len(each) != len(arrays[0]) for each in arrays):
+            shapes = listed(each.shape for each in arrays)
+            raise InvalidError(f"the arrays have the shapes {shapes}", "give each the rows as its first dimension")
+        matrices = [pd.DataFrame(each.reshape(len(each), math.prod(each.shape[1:]))) for each in arrays]
+        super().__init__(pd.concat(matrices, axis=1, ignore_index=True).add_prefix("x"))
 
     def like(self, table: pa.Table) -> Any:
         return super().like(table).to_numpy()
@@ -144,10 +146,11 @@ def wrap(data: Any) -> Frame:
         return PandasFrame(data)
     if isinstance(data, pd.Series) and isinstance(data.name, str):
         return PandasFrame(data.to_frame())
-    if isinstance(data, np.ndarray):
-        return NumpyFrame(data)
-    if is_instance(data, "torch", "Tensor"):
-        return NumpyFrame(data.numpy(force=True))
+    if arrays := to_arrays(data):
+        # It could be one row or one column.
+        if not isinstance(data, tuple) and arrays[0].ndim < 2:
+            raise InvalidError(f"the array has the shape {arrays[0].shape}", "give it the shape (rows, features)")
+        return NumpyFrame(*arrays)
     if is_instance(data, "polars", "DataFrame"):
         return PolarsFrame(data.to_arrow())
     if isinstance(data, pa.RecordBatch):
@@ -160,6 +163,13 @@ def wrap(data: Any) -> Frame:
         f"a {type(data).__name__} is not a frame",
         "give a frame of pandas or polars, an Arrow table, or a list of dicts",
     )
+
+
+def to_arrays(data: Any) -> list[Any]:
+    """An array or a tensor of PyTorch, or a tuple of them, as arrays. Empty for anything else."""
+    parts = data if isinstance(data, tuple) else (data,)
+    arrays = [each.numpy(force=True) if is_instance(each, "torch", "Tensor") else each for each in parts]
+    return arrays if all(isinstance(each, np.ndarray) for each in arrays) else []
 
 
 def is_instance(value: Any, library: str, name: str) -> bool:

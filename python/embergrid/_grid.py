@@ -86,6 +86,7 @@ class Grid:
         *,
         sample: Any,
         features: Sequence[str] | None = None,
+        example: Any = None,
         reference: Any = None,
         alias: str | None = None,
         force: bool = False,
@@ -100,17 +101,20 @@ class Grid:
 
         Args:
             model: An estimator or pipeline of scikit-learn; a model of XGBoost, LightGBM or CatBoost; a PyTorch
-                module that takes one tensor of shape (rows, numbers). Or the MLflow URI or directory of one of these,
-                such as `models:/fraud@champion`: loading it may run its code in this process. Or a Keras model or an
-                `ExportedProgram` of PyTorch with one input of any shape; a `SentenceTransformer` or a `CrossEncoder`;
+                module that takes tensors and returns one. Or the MLflow URI or directory of one of these,
+                such as `models:/fraud@champion`: loading it may run its code in this process. Or a Keras model with
+                one input of any shape; an `ExportedProgram` of PyTorch; a `SentenceTransformer` or a `CrossEncoder`;
                 a model of timm; a pipeline of transformers for `text-classification`, `image-classification` or
                 `feature-extraction`, which gives the mean of its tokens' vectors.
             sample: Rows as the model takes them. They name the features. The first 1,000 are compared, and so are rows
-                that are generated from them. The columns of an array are called `x0`, `x1`, .. Of texts the first
+                that are generated from them. The elements of an array's rows are called `x0`, `x1`, .., and so are
+                those of a tuple of tensors, the arguments of a PyTorch module. Of texts the first
                 32 rows are compared, and of images, which are the bytes of JPEG or PNG files, the first 16.
             features: The sample's columns that the model reads, in its order; by default all that it knows. They fill
-                a network's input in row-major order. A column of vectors gives all its elements, also to an estimator
+                a network's inputs in row-major order. A column of vectors gives all its elements, also to an estimator
                 that was fitted on an array; then no feature may be null.
+            example: For a PyTorch module and a sample that is a frame: a batch of its arguments, as a tensor or a
+                tuple of them. Only their types and shapes matter. By default it gets one tensor (rows, numbers).
             reference: At least 1,000 rows that drift is measured against and explanations compare with, such as the
                 training data. By default the sample; a smaller one gives no drift report, as `Deployed.drift` says.
                 A model of texts or images has no default.
@@ -145,6 +149,7 @@ class Grid:
                 model,
                 sample=sample,
                 features=features,
+                example=example,
                 reference=reference,
                 alias=alias,
                 force=force,

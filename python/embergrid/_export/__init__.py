@@ -24,18 +24,31 @@ NETWORKS = [
 
 
 def export(
-    model: Any, rows: Any, features: Sequence[str] | None, converters: Mapping[type, tuple[Any, ...]], nulls: str
+    model: Any,
+    rows: Any,
+    features: Sequence[str] | None,
+    converters: Mapping[type, tuple[Any, ...]],
+    nulls: str,
+    example: Any = None,
 ) -> Package:
     if nulls not in ("auto", "reject"):
         raise InvalidError(f"nulls={nulls!r} is unknown", 'say "auto" or "reject"')
     for step, hooks in converters.items():
         if not (isinstance(step, type) and isinstance(hooks, tuple | list) and len(hooks) in (2, 3)):
             raise InvalidError(f"converters= cannot use {step!r}", "write {Step: (shape_calculator, converter)}")
-    sample = Sample.of(rows, takes_nulls=nulls == "auto").select([features] if isinstance(features, str) else features)
+    sample = Sample.of(rows, takes_nulls=nulls == "auto", example=example)
+    sample = sample.select([features] if isinstance(features, str) else features)
     if not isinstance(model, str | os.PathLike):
+        _check_example(model, example)
         return _export(model, sample, converters)
     logged = mlflow.load(os.fspath(model))
+    _check_example(logged.model, example)
     return replace(_export(logged.model, sample.select(logged.columns), converters), provenance=logged.provenance)
+
+
+def _check_example(model: Any, example: Any) -> None:
+    if example is not None and _network_exporter(model) != ("modules", "export_module"):
+        raise InvalidError(f"a {type(model).__name__} knows its own inputs", "`example=` is for modules of PyTorch")
 
 
 def _export(model: Any, sample: Sample, converters: Mapping[type, tuple[Any, ...]]) -> Package:

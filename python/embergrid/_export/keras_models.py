@@ -29,7 +29,7 @@ def export(model: Any, sample: Sample) -> Package:
         )
     if (backend := keras.backend.backend()) not in CONVERTERS:
         raise ExportError(f"Keras exports nothing on its backend `{backend}`", "set KERAS_BACKEND=tensorflow")
-    shape = tensors.row_shape(inputs[0].shape[1:], sample)
+    declared = tensors.Declared(KINDS[inputs[0].dtype], inputs[0].shape[1:])
 
     def predict(rows: Any) -> Any:
         return keras.ops.convert_to_numpy(model(rows, training=False))
@@ -37,7 +37,7 @@ def export(model: Any, sample: Sample) -> Package:
     def convert(example: Any) -> onnx.ModelProto:
         return _converted(lambda: (_by_tf2onnx if backend == "tensorflow" else _by_keras)(model, example), backend)
 
-    return tensors.package(sample, KINDS[inputs[0].dtype], shape, predict, convert, f"keras=={keras.__version__}")
+    return tensors.package(sample, [declared], predict, convert, f"keras=={keras.__version__}")
 
 
 def _converted(convert: Callable[[], onnx.ModelProto], backend: str) -> onnx.ModelProto:

@@ -22,13 +22,30 @@ from .sample import Golden, Predict, Sample
 NULL_TEXT = "\u2400null"
 FILES = {"onnx": "model.onnx", "xgboost": "model.ubj", "lightgbm": "model.txt"}
 GOLDEN = "test_data_set_0"
-DTYPES = {"f32": np.float32, "f64": np.float64, "i64": np.int64, "str": object, "bytes": object}
+FLOATS = {"f32": np.float32, "f64": np.float64}
+INTEGERS = {"i64": np.int64, "i32": np.int32, "bool": np.bool_}
+DTYPES = {**FLOATS, **INTEGERS, "str": object, "bytes": object}
 TOLERANCE = 1e-5
 
 
 def to_matrix(rows: pd.DataFrame, kind: str) -> Any:
     """Shape (rows, numbers). A column of vectors gives a number for each element."""
-    return np.hstack([_numbers(name, values) for name, values in rows.items()]).astype(DTYPES[kind], order="C")
+    columns = [_integers(name, each, kind) if kind in INTEGERS else _numbers(name, each) for name, each in rows.items()]
+    return np.hstack(columns).astype(DTYPES[kind], order="C")
+
+
+def _integers(name: str, values: pd.Series, kind: str) -> Any:
+    """A column of integers is not converted through floats, which would round large ids."""
+    exact = np.array(values.tolist()) if pd.api.types.infer_dtype(values, skipna=False) == "integer" else None
+    numbers = exact[:, None] if exact is not None and exact.dtype.kind == "i" else _numbers(name, values)
+    with np.errstate(invalid="ignore"):
+        integers = numbers.astype(DTYPES[kind])
+    if (wrong := numbers[integers != numbers]).size:
+        raise InvalidError(
+            f"the column `{name}` has the value {wrong[0]}, and fills an input of the type {kind}",
+            "the columns fill the inputs in order: list them with `features=`, and leave out rows with nulls",
+        )
+    return integers
 
 
 def _numbers(name: str, values: pd.Series) -> Any:
@@ -60,7 +77,7 @@ class Input:
         return entry | (policy if self.nullable else {})
 
     def tensor(self, rows: pd.DataFrame) -> Any:
-        if self.shape:
+        if self.shape is not None:
             return to_matrix(rows[self.features], self.kind).reshape(-1, *self.shape)
         return np.array([self._column(name, rows[name]) for name in self.features], DTYPES[self.kind]).T
 

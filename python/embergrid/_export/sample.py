@@ -11,7 +11,7 @@ from typing import Any
 import numpy as np
 import pandas as pd
 
-from .._frames import Frame, NumpyFrame, PolarsFrame, listed, wrap
+from .._frames import Frame, NumpyFrame, PolarsFrame, listed, to_arrays, wrap
 from ..errors import ExportError, InvalidError
 
 MAX_ROWS = 1000
@@ -27,15 +27,23 @@ class Sample:
     takes_nulls: bool
     #: The sample with vectors, if this one has a column for each of their elements.
     unspread: Sample | None = None
+    #: Arrays like the arguments of a PyTorch module: the user's `example`, or the sample if it is not a plain matrix.
+    example: Sequence[Any] = ()
 
     @staticmethod
-    def of(rows: Any, takes_nulls: bool) -> Sample:
+    def of(rows: Any, takes_nulls: bool, example: Any = None) -> Sample:
         given = wrap(rows)
         if not (given.rows and given.names):
             raise InvalidError("the sample is empty", "give some rows as the model takes them: sample=X.head(100)")
         frame = given.to_pandas().head(MAX_ROWS).set_axis(given.names, axis=1).reset_index(drop=True)
         numbers = frame.infer_objects().select_dtypes(["number", "bool"])
-        return Sample(frame.astype(numbers.dtypes.to_dict()), type(given), takes_nulls)
+
+        # A matrix is like a frame: `features` may choose among its columns, and integers may stand for floats.
+        is_matrix = getattr(rows, "ndim", None) == 2
+        arrays = [] if example is None and is_matrix else to_arrays(rows if example is None else example)
+        if example is not None and not (arrays and all(each.ndim for each in arrays)):
+            raise InvalidError("`example` is not a batch", "give a tensor, or a tuple of them, with the rows first")
+        return Sample(frame.astype(numbers.dtypes.to_dict()), type(given), takes_nulls, example=arrays)
 
     def select(self, features: Sequence[str] | None) -> Sample:
         """The columns that the model was trained on, in its order; all if it does not know their names."""
@@ -85,8 +93,9 @@ class Sample:
 class Golden:
     """Rows and the library's predictions for them: the sample, then the rows with a null."""
 
-    def __init__(self, sample: Sample, predict: Predict) -> None:
-        self.sample, self._predict = sample, predict
+    def __init__(self, sample: Sample, predict: Predict, integers: Container[str] = ()) -> None:
+        """`integers` are the columns that the model reads as such. They are never null."""
+        self.sample, self._predict, self._integers = sample, predict, integers
         try:
             self._predictions = [self.ask(sample.frame)]
         except Exception as error:
@@ -104,7 +113,7 @@ class Golden:
         """Rows for the grid."""
         rows = pd.concat([frame.astype(object) for frame in frames], ignore_index=True)
         # In some rows a null has converted bools and integers to floats, which can represent NaN.
-        dtypes = self.sample.frame.dtypes.items()
+        dtypes = [(name, each) for name, each in self.sample.frame.dtypes.items() if name not in self._integers]
         return rows.astype({name: float for name, each in dtypes if isinstance(each, np.dtype) and each.kind in "biu"})
 
     def predictions(self) -> Any:
