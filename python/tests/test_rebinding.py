@@ -12,7 +12,7 @@ def test_a_new_column_leaves_the_binding_alone(grid, name, bind, frame):
     assert bind(frame).defined.outcome == "created"
     stored, binding = grid.get("map", name), grid.get("binding", f"{name}-risk")
     stored["spec"]["scores"].append({"name": "safe", "type": "f64"})
-    binding["spec"] |= {"features": {"amount": "amount / 100"}, "mode": "async", "nan": "pass", "deadline_ms": 7}
+    binding["spec"] |= {"features": {"amount": "amount / 100"}, "mode": "async", "deadline_ms": 7}
     binding["spec"] |= {"outputs": {"risk": "probabilities[1]", "safe": "probabilities[0]"}}
     grid.apply([stored, binding])
     before = grid.get("binding", binding["name"])

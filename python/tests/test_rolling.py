@@ -6,6 +6,7 @@ import subprocess
 
 import pandas as pd
 import pytest
+import xgboost
 import requests
 from sklearn.linear_model import LogisticRegression
 
@@ -151,3 +152,14 @@ def test_put_all_warns_of_rows_that_keep_their_features(grid, name):
     logins.put_all(rows[:2])
     with pytest.warns(UserWarning, match="2 rows existed"):
         logins.put_all(rows)
+
+
+def test_a_ratio_over_an_empty_window_is_scored_as_in_training(grid, name):
+    rows = pd.DataFrame({"rate": [float("nan"), 0.0, 1.0] * 20})
+    model = xgboost.XGBRegressor(n_estimators=3).fit(rows, rows.rate.fillna(5))
+    grid.deploy(name, model, sample=rows)
+    sample = pd.DataFrame({"id": [1], "fails": [0.0], "tries": [0]})
+    computed = [{"name": "rate", "expr": "fails / tries"}]
+    grid.create_map(name, key={"name": "id", "type": "i64"}, sample=sample, computed=computed)
+    logins = grid.score_on_write(name, key="id", model=f"{name}@1", sample=sample, score="risk", deadline=60)
+    assert logins.put(1, {"fails": 0.0, "tries": 0}).scores["risk"] == pytest.approx(model.predict(rows)[0])

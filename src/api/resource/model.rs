@@ -146,7 +146,7 @@ pub struct InputStatus {
     pub kind: String,
     /// The features, in the order of the tensor.
     pub features: Vec<String>,
-    /// The treatment of a null feature: `reject` or `nan`.
+    /// The treatment of a feature that is null or NaN: `reject` or `nan`.
     pub null: String,
     /// The text that stands for null, in an input of text.
     pub missing: Option<String>,

@@ -29,8 +29,7 @@ pub fn check_put<'a>(schema: &'a Schema, key: &Key, packed: &'a [u8]) -> Result<
 /// Refuses a row that lacks a value, has one out of range, or has a score from a client.
 ///
 /// The row must be written under a schema that has all columns which clients write, so that an outdated
-/// writer erases nothing. NaN passes; whether it may be scored is up to the binding that ties a model to the
-/// map.
+/// writer erases nothing. NaN passes; whether it may be scored depends on whether the model takes nulls.
 pub fn check(schema: &Schema, row: RowRef<'_>, writer: Writer) -> Result<()> {
     let is_older = row.schema_id() != schema.id();
     if is_older && let Some(added) = added_since(schema, row.schema_id()).next() {

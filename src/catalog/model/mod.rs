@@ -189,7 +189,7 @@ pub enum ElementKind {
     Bytes,
 }
 
-/// The treatment of null features.
+/// The treatment of features that are null or NaN.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum NullPolicy {

@@ -262,7 +262,7 @@ fn all_forms_of_a_document_give_the_same_definition() {
     let expected = parse(&[&format!("[binding.b]\n{keys}")], None).unwrap();
     let implied = vec![("map".to_owned(), "m".to_owned())];
     let target = Target { implied, ..Target::new("binding", Some("b")) };
-    let spec = r#"{"model": "x@1", "outputs": {"s": "p"}, "nan": null}"#;
+    let spec = r#"{"model": "x@1", "outputs": {"s": "p"}, "mode": null}"#;
     for (text, target) in [
         (format!("format = 1\nname = 'b'\n{keys}"), None),
         (format!("[binding.b]\n{keys}"), Some(&target)),

@@ -201,11 +201,6 @@ impl Sketch<'_> {
 
     /// A new binding to `target`: an alias or a version.
     pub(super) fn binding(&self, target: &str) -> Document {
-        let nan = if self.features.inputs.iter().any(|input| input.null() == NullPolicy::Nan) {
-            "pass"
-        } else {
-            "reject"
-        };
         let on_deadline = match self.existing.spec.as_ref().and_then(|spec| spec.rolling.as_ref()) {
             Some(_) => "\"store_unscored\" # rolling features have counted the row by then",
             None => "\"reject\" # or \"store_unscored\"",
@@ -220,7 +215,7 @@ impl Sketch<'_> {
         let mut text = format!(
             "# Every row written to `{map}` is scored {when} the write is acknowledged.\n\
              format = 1\nname = {name}\nmap = {map_literal}\nmodel = {model} # an alias is followed, a number stays\nmode = \"{mode}\"\n\
-             {unused}deadline_ms = {deadline_ms}\non_deadline = {on_deadline}\nnan = \"{nan}\"\n\n\
+             {unused}deadline_ms = {deadline_ms}\non_deadline = {on_deadline}\n\n\
              # A feature that is not listed is the column of the same name. Any SQL expression may stand for one:\n\
              [features]\n",
             map = self.map,

@@ -137,10 +137,7 @@ fn a_later_model_takes_the_earlier_score_and_refuses_a_row_without_it() {
         gather(ScoreValue::Null).unwrap_err().message,
         "the row lacks the score `embedding`, which `classify` reads"
     );
-    assert_eq!(
-        gather(ScoreValue::vector([1.0, f32::NAN, 3.0])).unwrap_err().message,
-        "the feature `embedding` is NaN"
-    );
+    assert!(gather(ScoreValue::vector([1.0, f32::NAN, 3.0])).is_ok(), "the later model takes nulls");
 }
 
 #[test]
@@ -215,7 +212,7 @@ rolling = { entity = 'device', time = 'time', features = [{ name = 'embedding', 
 }
 
 #[test]
-fn nan_in_a_looked_up_vector_is_refused() {
+fn nan_in_a_looked_up_vector_is_a_null() {
     let resources = "[map.products]
 key = { name = 'id', type = 'i64' }
 columns = [{ name = 'embedding', type = 'vector<f32,3>' }]
@@ -235,7 +232,5 @@ context = { lookups = [{ name = 'product', map = 'products', key = 'item', colum
     let vector = ScoreValue::vector([1.0, f32::NAN, 3.0]);
     row.set(schema.column("product_embedding").unwrap(), vector.scalar()).unwrap();
     let row = row.finish().unwrap();
-    let gathered =
-        sort.gather(&RowRef::trusted(schema, &row).unwrap(), &Key::from(1), &mut Features::new(&sort));
-    assert_eq!(gathered.unwrap_err().message, "the feature `embedding` is NaN");
+    sort.gather(&RowRef::trusted(schema, &row).unwrap(), &Key::from(1), &mut Features::new(&sort)).unwrap();
 }

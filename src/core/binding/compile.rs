@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use embergrid_api::resource::binding::{BindingSpec, Mode, OnDeadline};
-use embergrid_base::row::{Column, Schema, rolling_file::Aggregate};
+use embergrid_base::row::{Column, Schema};
 use embergrid_catalog::{Binding, ElementKind, InputSignature, Map, ModelVersion, NullPolicy};
 use embergrid_definitions::expr::Program;
 use embergrid_types::{Error, KeyKind, Result, nearest};
@@ -76,10 +76,8 @@ fn compile_binding(binding: &Binding, map: &Map, model: &ModelVersion, purpose: 
         mode: spec.mode,
         deadline_us: spec.deadline_ms.saturating_mul(1000),
         on_deadline: spec.on_deadline,
-        nan: spec.nan,
         outputs: outputs::plan(binding, schema, model)?,
         score_inputs: score_inputs(&inputs, schema),
-        sequences: sequence_columns(map, schema),
         reads: reads::plan(binding, &inputs, schema),
         former: former.collect(),
         inputs,
@@ -101,13 +99,6 @@ fn score_inputs(inputs: &[InputPlan], schema: &Schema) -> Vec<usize> {
     let columns = features.flat_map(|feature| feature.source.columns());
     let scores: BTreeSet<usize> = columns.filter(|column| schema.columns()[*column].is_score).collect();
     scores.into_iter().collect()
-}
-
-/// The columns of the map's rolling features that hold a sequence: a vector with a value of each recent
-/// event.
-fn sequence_columns(map: &Map, schema: &Schema) -> Vec<usize> {
-    let sequences = map.features().filter(|feature| feature.aggregate == Aggregate::Sequence);
-    sequences.filter_map(|feature| schema.column(&feature.name)).collect()
 }
 
 /// Refuses a binding that rejects writes whose score is late, if its map has rolling features (aggregates

@@ -5,13 +5,15 @@
 //! *lane*. A chunk is filled one feature at a time, not one row at a time, so that the branches on a
 //! feature's type and the dispatch of an expression's instructions are paid once for all its rows.
 //!
+//! NaN is treated as null, as in SQL and in data frames. So `0.0 / 0` reaches a model that takes missing
+//! values, just as it did in training.
+//!
 //! A row is *refused* if the model cannot take it: a feature is null or NaN where that is not allowed, an
 //! expression fails, or a category is unknown. That does not fail the other rows. The refused row keeps its
 //! place in the matrices until the chunk is complete, and is then removed.
 
 use std::collections::BTreeMap;
 
-use embergrid_api::resource::binding::Nan;
 use embergrid_base::row::{Kind, MAX_ROW_BYTES, RowRef, Scalar, Slot};
 use embergrid_catalog::{ElementKind, NullPolicy};
 use embergrid_definitions::expr::{BatchRow, Expr, LaneMask, MAX_LANES, Machine, StepBudget};
@@ -226,8 +228,7 @@ impl<const LANES: usize> Input<'_, '_, LANES> {
             _ => copy_long_column(slot, rows, out, self.plan.width),
         };
         for lane in skipped {
-            out[lane * self.plan.width] =
-                self.null_or_nan(feature, lane, E::cast(rows[lane].row.value(column)));
+            out[lane * self.plan.width] = self.null_or_nan(feature, lane, rows[lane].row.value(column));
         }
     }
 
@@ -293,25 +294,20 @@ impl<const LANES: usize> Input<'_, '_, LANES> {
     fn element<E: Element>(&mut self, feature: &FeaturePlan, lane: usize, value: Scalar<'_>) -> E {
         match E::cast(value) {
             Some(element) if !is_nan(value) => element,
-            cast => self.null_or_nan(feature, lane, cast),
+            _ => self.null_or_nan(feature, lane, value),
         }
     }
 
-    /// The element for a value that is null or NaN, which may refuse its row. `cast` is the result of casting
-    /// the value: `None` for null, and `Some` for NaN.
+    /// The element for a value that is null or NaN, which may refuse its row.
     #[cold]
     #[inline(never)]
-    fn null_or_nan<E: Element>(&mut self, feature: &FeaturePlan, lane: usize, cast: Option<E>) -> E {
+    fn null_or_nan<E: Element>(&mut self, feature: &FeaturePlan, lane: usize, value: Scalar<'_>) -> E {
         // The fast path also reads the rows that are refused already. They need no second error.
         if !self.refusals.alive.contains(lane) {
             return E::default();
         }
 
-        let element = match cast {
-            None => self.null_element(feature),
-            Some(_) if self.binding.nan == Nan::Reject => Err(self.nan_error(feature)),
-            Some(nan) => Ok(nan),
-        };
+        let element = self.null_element(feature, value);
         self.or_refuse(lane, element)
     }
 
@@ -334,13 +330,13 @@ impl<const LANES: usize> Input<'_, '_, LANES> {
         value: Scalar<'_>,
     ) -> Result<E> {
         if value.is_null() || is_nan(value) {
-            return self.null_element(feature);
+            return self.null_element(feature, value);
         }
 
         match codes.of(value) {
             // A code is an integer up to 2^24, which an `f32` holds exactly.
             Some(code) => Ok(E::from_f32(code as f32)),
-            None if codes.unseen_is_missing => self.null_element(feature),
+            None if codes.unseen_is_missing => self.null_element(feature, Scalar::Null),
             None => Err(Error::invalid(format!(
                 "the feature `{}` is {value}, a category that the model does not know",
                 feature.name
@@ -362,11 +358,9 @@ impl<const LANES: usize> Input<'_, '_, LANES> {
         for lane in self.refusals.alive {
             let out = &mut out[lane * self.plan.width..][..len];
             match value(lane) {
-                Scalar::Vector(vector)
-                    if self.binding.nan == Nan::Reject
-                        && vector.iter().any(f32::is_nan)
-                        && let Some(error) = self.nan_in_vector_error(feature) =>
-                {
+                Scalar::Vector(vector) if self.plan.null == NullPolicy::Reject && vector.iter().any(f32::is_nan) => {
+                    let remedy = "give it a number, in a sequence with `coalesce` under `of`";
+                    let error = self.incomplete_vector_error(feature, "has an element that is NaN", remedy);
                     self.refusals.add(lane, error);
                 }
                 Scalar::Vector(vector) => {
@@ -385,37 +379,16 @@ impl<const LANES: usize> Input<'_, '_, LANES> {
         }
     }
 
-    /// The error for a vector that contains NaN although NaN is refused, or `None` if the vector passes after
-    /// all.
-    ///
-    /// A *sequence* is a rolling feature with a value of each recent event. In it NaN stands for null, so it
-    /// passes if the input takes nulls.
-    #[cold]
-    fn nan_in_vector_error(&self, feature: &FeaturePlan) -> Option<Error> {
-        // A model that is run without a binding, as by `predict` in a query, may get its rows from anywhere,
-        // so any vector may be a copy of a sequence.
-        let may_be_sequence = !self.binding.is_bound()
-            || feature.source.columns().iter().any(|column| self.binding.sequences.contains(column));
-        if !may_be_sequence {
-            return Some(self.nan_error(feature));
-        }
-        if self.plan.null == NullPolicy::Nan {
-            return None;
-        }
-
-        let remedy = "give it a number, in a sequence with `coalesce` under `of`";
-        Some(self.incomplete_vector_error(feature, "has an element that is NaN", remedy))
-    }
-
     #[cold]
     fn incomplete_vector_error(&self, feature: &FeaturePlan, fault: &str, remedy: &str) -> Error {
         Error::invalid(format!("the feature `{}` {fault}", feature.name))
             .hint(format!("the model `{}` takes no nulls: {remedy}", self.binding.model.name))
     }
 
-    /// The element that the model takes in place of null, or an error if it takes no nulls.
+    /// The element that the model takes in place of `value`, which is null or NaN. It is an error if the
+    /// model takes no nulls.
     #[cold]
-    fn null_element<E: Element>(&self, feature: &FeaturePlan) -> Result<E> {
+    fn null_element<E: Element>(&self, feature: &FeaturePlan, value: Scalar<'_>) -> Result<E> {
         if let Some(missing) = self.plan.missing.as_deref().and_then(E::from_text) {
             return Ok(missing);
         }
@@ -423,34 +396,20 @@ impl<const LANES: usize> Input<'_, '_, LANES> {
             return Ok(nan);
         }
 
+        let found = if is_nan(value) { "NaN" } else { "null" };
+        let error = Error::invalid(format!("the feature `{}` is {found}", feature.name));
+
         // The usual hint is to use `coalesce` in the binding. It does not help without a binding, or for an
         // image.
         if !self.binding.is_bound() || self.plan.kind == ElementKind::Bytes {
-            return Err(self.required_error(feature, "null"));
+            return Err(error.hint(format!("the model `{}` needs a value for it", self.binding.model.name)));
         }
         let nothing = if self.plan.kind == ElementKind::Str { "''" } else { "0" };
-        Err(Error::invalid(format!("the feature `{}` is null", feature.name)).hint(format!(
+        Err(error.hint(format!(
             "the model `{}` takes no nulls: write a value, or give the binding `{}` an expression such as \
              `coalesce({}, {nothing})`",
             self.binding.model.name, self.binding.name, feature.name
         )))
-    }
-
-    #[cold]
-    fn required_error(&self, feature: &FeaturePlan, found: &str) -> Error {
-        Error::invalid(format!("the feature `{}` is {found}", feature.name))
-            .hint(format!("the model `{}` needs a value for it", self.binding.model.name))
-    }
-
-    #[cold]
-    fn nan_error(&self, feature: &FeaturePlan) -> Error {
-        if !self.binding.is_bound() {
-            return self.required_error(feature, "NaN");
-        }
-        Error::invalid(format!("the feature `{}` is NaN", feature.name)).hint(format!(
-            "the binding `{}` refuses NaN: write a number, or set `nan = \"pass\"`",
-            self.binding.name
-        ))
     }
 }
 

@@ -1,6 +1,6 @@
 use std::{collections::BTreeMap, sync::Arc};
 
-use embergrid_api::resource::binding::{BindingFile, BindingSpec, Nan};
+use embergrid_api::resource::binding::{BindingFile, BindingSpec};
 use embergrid_base::row::{
     Builder, Column, Kind, RowRef, Scalar, Schema, Writer,
     schema_file::{MapFile, WhenFull},
@@ -383,30 +383,42 @@ fn nulls_follow_the_policy_of_the_input() {
 }
 
 #[test]
-fn nan_follows_the_policy_of_the_binding() {
+fn nan_is_refused_by_an_input_that_takes_no_nulls() {
     let bytes = row(&[("amount", Scalar::F64(f64::NAN)), ("count", Scalar::I64(1))]);
     for kind in [ElementKind::F32, ElementKind::F64, ElementKind::I64, ElementKind::I32, ElementKind::Bool] {
         let inputs = vec![input("X", kind, 1, &["amount"])];
-        let refused = gathered(&compiled(file(), inputs.clone()).unwrap(), &bytes).unwrap_err();
+        let refused = gathered(&compiled(file(), inputs).unwrap(), &bytes).unwrap_err();
         assert_eq!(refused.message, "the feature `amount` is NaN");
-        let passing = compiled(BindingSpec { nan: Nan::Pass, ..file() }, inputs).unwrap();
-        assert!(gathered(&passing, &bytes).is_ok());
     }
 }
 
 #[test]
-fn nan_in_a_written_vector_follows_the_policy_of_the_binding() {
+fn stored_and_computed_nan_reach_an_input_that_takes_nulls() {
+    let bytes = row(&[("amount", Scalar::F64(f64::NAN)), ("count", Scalar::I64(0))]);
+    let features = BTreeMap::from([("rate".to_owned(), "0.0 / count".to_owned())]);
+
+    // Each input has a policy of its own, so the second one does not keep NaN from the first.
+    let inputs = vec![
+        InputSignature { null: NullPolicy::Nan, ..input("X", ElementKind::F32, 2, &["amount", "rate"]) },
+        input("N", ElementKind::I64, 1, &["count"]),
+    ];
+    let binding = compiled(BindingSpec { features, ..file() }, inputs).unwrap();
+    let Matrix::F32 { data, .. } = &gathered(&binding, &bytes).unwrap()[0] else { panic!() };
+    assert!(data.len() == 2 && data.iter().all(|value| value.is_nan()));
+}
+
+#[test]
+fn nan_in_a_written_vector_follows_the_policy_of_the_input() {
     let elements = [1.0, f32::NAN, 3.0].map(f32::to_le_bytes);
     let vector = embergrid_base::row::VectorRef::from_le_bytes(elements.as_flattened());
     let bytes = row(&[("embedding", Scalar::Vector(vector))]);
-    let gather = |null, nan| {
+    let gather = |null| {
         let inputs = vec![InputSignature { null, ..input("X", ElementKind::F32, 3, &["embedding"]) }];
-        gathered(&compiled(BindingSpec { nan, ..file() }, inputs).unwrap(), &bytes)
+        gathered(&compiled(file(), inputs).unwrap(), &bytes)
     };
-    for null in [NullPolicy::Reject, NullPolicy::Nan] {
-        assert_eq!(gather(null, Nan::Reject).unwrap_err().message, "the feature `embedding` is NaN");
-        assert!(gather(null, Nan::Pass).is_ok());
-    }
+    let refused = gather(NullPolicy::Reject).unwrap_err();
+    assert_eq!(refused.message, "the feature `embedding` has an element that is NaN");
+    assert!(gather(NullPolicy::Nan).is_ok());
 }
 
 #[test]

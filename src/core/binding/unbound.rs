@@ -7,9 +7,9 @@
 
 use std::collections::BTreeMap;
 
-use embergrid_api::resource::binding::{Mode, Nan, OnDeadline};
+use embergrid_api::resource::binding::{Mode, OnDeadline};
 use embergrid_base::row::{Kind, Schema};
-use embergrid_catalog::{ElementKind, InputSignature, Location, ModelVersion, NullPolicy};
+use embergrid_catalog::{Location, ModelVersion};
 use embergrid_definitions::expr::Expr;
 use embergrid_types::{BindingId, Error, MapId, Result};
 
@@ -26,8 +26,7 @@ const UNBOUND: BindingId = BindingId(0);
 
 impl Compiled {
     /// Plans to read each feature from the column of its name. The scores of a row are all elements of all
-    /// outputs, in the model's order, with integers as `i64`. NaN passes if the model takes missing numbers
-    /// everywhere.
+    /// outputs, in the model's order, with integers as `i64`.
     ///
     /// # Errors
     /// A feature has no column, or one of the wrong type.
@@ -67,13 +66,6 @@ impl Compiled {
         inputs: Vec<InputPlan>,
         outputs: Vec<OutputPlan>,
     ) -> Compiled {
-        // There is no `nan` setting to follow, so NaN passes if every numeric input takes it for a missing
-        // value.
-        let takes_nan = |input: &InputSignature| {
-            input.null == NullPolicy::Nan || matches!(input.kind, ElementKind::Str | ElementKind::Bytes)
-        };
-        let nan = if model.inputs.iter().all(takes_nan) { Nan::Pass } else { Nan::Reject };
-
         Compiled {
             id: UNBOUND,
             revision: 0,
@@ -84,10 +76,8 @@ impl Compiled {
             mode: Mode::Sync,
             deadline_us: u64::MAX,
             on_deadline: OnDeadline::Reject,
-            nan,
             outputs,
             score_inputs: Vec::new(),
-            sequences: Vec::new(),
             reads: ReadSet::default(),
             reasons: None,
             former: Vec::new(),

@@ -407,5 +407,4 @@ fn scores_alike(a: &Binding, b: &Binding) -> bool {
     a.model() == b.model()
         && a.spec.features == b.spec.features
         && a.spec.outputs == b.spec.outputs
-        && a.spec.nan == b.spec.nan
 }

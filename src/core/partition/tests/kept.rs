@@ -46,7 +46,7 @@ fn writes_keep_score_and_lineage_until_one_changes_an_input() {
 
 #[test]
 fn nan_is_the_same_input_and_an_asynchronous_score_is_not_owed_again() {
-    let mut bench = served("nan = 'pass'\nmode = 'async'", f64::NAN);
+    let mut bench = served("mode = 'async'", f64::NAN);
     bench.request(card(2, "a", f64::NAN));
     assert_eq!((&*bench.row(SCORED, "a"), bench.core.unscored()), ("a=NaN/0.5/-@6 by 1:1 from @3", 0));
 }

@@ -51,7 +51,7 @@ use crate::{
 
 const METADATA: &str = "metadata.json";
 /// The format version of all these files.
-const FORMAT: u32 = 20;
+const FORMAT: u32 = 21;
 const PIECE_BYTES: usize = 1 << 20;
 
 /// The content of `metadata.json`.
