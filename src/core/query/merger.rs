@@ -11,7 +11,7 @@ use embergrid_base::row::tuple;
 use embergrid_definitions::expr::{RowInput, SLICE_STEPS, StepBudget};
 use embergrid_types::Result;
 
-use super::{Batch, Partial, Plan, groups::MergedGroups, sorter::Sorter};
+use super::{Batch, Partial, Plan, groups::MergedGroups, sorter::{Sorter, TieBreak}};
 
 /// Merges the partial results of one query. Call [`merge`](Self::merge) for each of them, then
 /// [`drain`](Self::drain) until it [is empty](Self::is_empty).
@@ -132,7 +132,9 @@ impl Merger {
                 None => true,
             };
             if is_selected {
-                self.sorted.add(select, &row_input)?;
+                // The values of `GROUP BY` precede those of the aggregates.
+                let keys = values.get(..grouping.keys.len()).unwrap_or(&values);
+                self.sorted.add(select, &row_input, TieBreak::Group(keys))?;
             }
             slice.spend(steps.spent());
         }

@@ -20,10 +20,10 @@ use embergrid_catalog::Map;
 use embergrid_definitions::expr::{
     Attachment, Expr, ParsedSelect, RowInput, Scope, Select, SelectContext, Staged, StepBudget, Value,
 };
-use embergrid_types::{Error, KeyRef, Result};
+use embergrid_types::{Error, Key, KeyRef, Result};
 use serde::{Deserialize, Serialize};
 
-use super::{Arguments, Batch, Context, Predictor, groups::PartialGroups, sorter::Sorter, values::project};
+use super::{Arguments, Batch, Context, Predictor, groups::PartialGroups, sorter::{Sorter, TieBreak}, values::project};
 use crate::{
     binding::{Compiled, Scores},
     filter::scanned_source,
@@ -178,7 +178,7 @@ impl Plan {
     /// `invalid`, with the row's key, if an expression fails or the steps are exhausted. `unavailable` if the
     /// row has a later schema than the plan.
     pub fn add(&self, partial: &mut Partial, record: &Record, steps: &StepBudget) -> Result<()> {
-        self.with_row(record, &[], steps, |row| self.filter_and_accept(partial, row))
+        self.with_row(record, &[], steps, |row| self.filter_and_accept(partial, row, record.key()))
     }
 
     /// Whether a row satisfies the condition, and so becomes a [`Candidate`]. Fails as [`add`](Self::add)
@@ -211,7 +211,8 @@ impl Plan {
         candidate: &Candidate,
         steps: &StepBudget,
     ) -> Result<()> {
-        self.with_row(&candidate.record, &candidate.predictions, steps, |row| self.accept(partial, row))
+        let Candidate { record, predictions } = candidate;
+        self.with_row(record, predictions, steps, |row| self.accept(partial, row, record.key()))
     }
 
     /// The only partial result of a `SELECT` without `FROM`, which reads one row without columns.
@@ -220,7 +221,7 @@ impl Plan {
         let row = RowInput::plain(&[], KeyRef::I64(0), &steps);
 
         let mut partial = Partial::default();
-        self.filter_and_accept(&mut partial, &row)?;
+        self.filter_and_accept(&mut partial, &row, Key::from(0).packed())?;
         Ok(partial)
     }
 
@@ -268,18 +269,18 @@ impl Plan {
     }
 
     #[inline]
-    fn filter_and_accept(&self, partial: &mut Partial, row: &RowInput<'_>) -> Result<()> {
-        if self.filter(row)? { self.accept(partial, row) } else { Ok(()) }
+    fn filter_and_accept(&self, partial: &mut Partial, row: &RowInput<'_>, packed_key: &[u8]) -> Result<()> {
+        if self.filter(row)? { self.accept(partial, row, packed_key) } else { Ok(()) }
     }
 
     /// Adds a row that satisfies `WHERE` to the part of `partial` that this query fills.
-    fn accept(&self, partial: &mut Partial, row: &RowInput<'_>) -> Result<()> {
+    fn accept(&self, partial: &mut Partial, row: &RowInput<'_>, packed_key: &[u8]) -> Result<()> {
         let select = &*self.select;
         if let Some(grouping) = &select.grouping {
             return partial.groups.add(grouping, row);
         }
         if !select.order.is_empty() {
-            return partial.sorted.add(select, row);
+            return partial.sorted.add(select, row, TieBreak::Row(packed_key));
         }
 
         let projected = project(select, row)?;

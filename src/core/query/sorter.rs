@@ -4,13 +4,17 @@
 //! comparing the bytes gives the order of the rows. The sort then needs to know nothing about types,
 //! directions or nulls.
 //!
+//! The key of a row, or the values of a group, follow the terms as a [`TieBreak`]. So the order does not
+//! depend on which rows arrive first, and the pages of `LIMIT .. OFFSET` neither repeat nor skip a row.
+//!
 //! With `LIMIT`, only the rows up to the limit are kept. Each primary sorts a page of its rows in this way,
 //! and the node that coordinates the query merges the pages.
 
 use std::collections::BTreeMap;
 
+use embergrid_base::row::Scalar;
 use embergrid_definitions::expr::{Direction, RowInput, Select, Value};
-use embergrid_types::Result;
+use embergrid_types::{KeyRef, Result, affinity_of};
 use serde::{Deserialize, Serialize};
 
 use super::values::{project, with_normalized};
@@ -22,8 +26,40 @@ const ENTRY_BYTES: usize = 96;
 const INSERT_STEPS: u64 = 300;
 const ASCENDING: Direction = Direction { is_descending: false, nulls_first: false };
 
-/// A normalized key, and a serial number that keeps ties apart.
+/// A normalized key, and a serial number that keeps equal ones apart. Only the groups of a query without
+/// `ORDER BY` have equal keys.
 type SortKey = (Box<[u8]>, u64);
+
+/// The identity of a row or a group, which orders those that tie in all terms of `ORDER BY`.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum TieBreak<'a> {
+    /// The packed key of a row.
+    Row(&'a [u8]),
+    /// A group's values of the `GROUP BY` expressions.
+    Group(&'a [Scalar<'a>]),
+}
+
+impl TieBreak<'_> {
+    /// Appends it to a normalized key, in ascending order.
+    fn push_to(self, key: &mut Vec<u8>) -> Result<()> {
+        match self {
+            TieBreak::Row(packed) => {
+                push_key(key, Scalar::from(KeyRef::from_packed(packed)?).into(), ASCENDING);
+
+                // Two rows may have the same `__key` under different affinities.
+                if let Some(affinity) = affinity_of(packed) {
+                    push_escaped(key, affinity);
+                }
+            }
+            TieBreak::Group(values) => {
+                for value in values {
+                    push_key(key, Value::from(*value), ASCENDING);
+                }
+            }
+        }
+        Ok(())
+    }
+}
 
 /// The rows of a query in their order, up to the last that it returns.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -49,7 +85,7 @@ impl Sorter {
     }
 
     /// Adds a row or a group.
-    pub(super) fn add(&mut self, select: &Select, row_input: &RowInput<'_>) -> Result<()> {
+    pub(super) fn add(&mut self, select: &Select, row_input: &RowInput<'_>, tie_break: TieBreak<'_>) -> Result<()> {
         let key = &mut self.key;
         key.clear();
         for (expr, direction) in &select.order {
@@ -57,11 +93,13 @@ impl Sorter {
         }
 
         // `DISTINCT` together with `GROUP BY` is applied here. With all columns in the key, equal rows have
-        // equal keys.
+        // equal keys, and different rows do not tie.
         if select.has_distinct_groups {
             for (_, expr) in &select.outputs {
                 with_normalized(expr, row_input, |value| push_key(key, Value::from(value), ASCENDING))?;
             }
+        } else if !select.order.is_empty() {
+            tie_break.push_to(key)?;
         }
 
         // Most rows of a query with a small limit end here, before their columns are evaluated.

@@ -87,10 +87,15 @@ fn shown(batches: Vec<Batch>, width: usize) -> String {
 
 fn run(text: &str, page_rows: usize) -> Result<String> {
     let map = map("");
-    let plan = plan(&map, text)?;
+    run_on(&map, &rows(&map), text, page_rows)
+}
+
+/// Runs a query on rows that arrive in this order.
+fn run_on(map: &Map, rows: &[Record], text: &str, page_rows: usize) -> Result<String> {
+    let plan = plan(map, text)?;
     let mut merger = Merger::new(plan.clone().into());
     let mut batches = Vec::new();
-    for page in rows(&map).chunks(page_rows) {
+    for page in rows.chunks(page_rows) {
         let mut partial = Partial::default();
         page.iter().try_for_each(|row| plan.add(&mut partial, row, &StepBudget::for_row()))?;
         batches.push(merger.merge(partial)?);
@@ -100,6 +105,49 @@ fn run(text: &str, page_rows: usize) -> Result<String> {
     }
     assert_eq!(merger.bytes(), 0);
     Ok(shown(batches, plan.select().outputs.len()))
+}
+
+/// Asserts that pages of one row each give `expected`, although the rows arrive in another order for each.
+fn assert_pages(map: &Map, mut rows: Vec<Record>, text: &str, expected: &str) {
+    for page_rows in [1, 2, 6] {
+        let mut shown = Vec::new();
+        for offset in 0..expected.split("; ").count() {
+            rows.rotate_left(1);
+            shown.push(run_on(map, &rows, &format!("{text} LIMIT 1 OFFSET {offset}"), page_rows).unwrap());
+        }
+        assert_eq!(shown.join("; "), expected, "{text}");
+        rows.reverse();
+    }
+}
+
+#[test]
+fn the_key_or_the_values_of_the_group_break_ties() {
+    let map = map("");
+    for (text, expected) in [
+        ("SELECT id FROM m ORDER BY n", "3; 4; 5; 6; 1; 2"),
+        ("SELECT id FROM m ORDER BY n DESC", "1; 2; 5; 6; 3; 4"),
+        ("SELECT id FROM m ORDER BY x", "6; 4; 5; 1; 2; 3"),
+        ("SELECT id FROM m ORDER BY dot(v, v)", "1; 2; 3; 4; 5; 6"),
+        ("SELECT 3 - id AS g FROM m GROUP BY g ORDER BY count(*) DESC", "-3; -2; -1; 0; 1; 2"),
+        ("SELECT DISTINCT n > 0 AS p, 3 - id FROM m ORDER BY p", "false -1; false 0; true -3; true -2; true 1; true 2"),
+        ("SELECT DISTINCT count(*) AS c, n > 0 FROM m GROUP BY n ORDER BY c", "2 false; 2 true"),
+    ] {
+        assert_pages(&map, rows(&map), text, expected);
+    }
+}
+
+#[test]
+fn the_affinity_breaks_ties_between_equal_keys() {
+    let map = map(", affinity = 'card'");
+    let record = |(id, card): (i64, &str)| {
+        let mut row = Builder::new(map.schema().unwrap());
+        row.set(0, Scalar::Str(card)).unwrap();
+        row.set(2, Scalar::I64(0)).unwrap();
+        let key = Key::new(KeyRef::I64(id), Some(card.as_bytes())).unwrap();
+        Record::of(key.packed(), &row.finish().unwrap())
+    };
+    let rows = [(2, "a"), (1, "b"), (-1, "c"), (1, "aa")].map(record).into();
+    assert_pages(&map, rows, "SELECT id, card FROM m ORDER BY n", "-1 'c'; 1 'aa'; 1 'b'; 2 'a'");
 }
 
 #[test]
