@@ -95,8 +95,8 @@ class AsyncGrid:
         file = await self._session.compute(lambda: Reference.choose(reference, sample, exported))
         tolerance = exported.default_tolerance if tolerance is None else tolerance
         package = replace(exported, backend=backend)
-        version, drift = await upload(self._session, name, package, file, alias, force, tolerance)
-        return Deployed(name, version.version, alias, list(version.features), list(version.columns()), drift)
+        version, is_new, drift = await upload(self._session, name, package, file, alias, force, tolerance)
+        return Deployed(name, version.version, alias, list(version.features), list(version.columns()), drift, is_new)
 
     async def set_alias(self, name: str, alias: str, version: int, *, force: bool = False) -> None:
         """See `Grid.set_alias`."""

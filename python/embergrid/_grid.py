@@ -99,6 +99,8 @@ class Grid:
     ) -> Deployed:
         """Deploys a trained model as the next version of `name`, if the grid's predictions match its library's.
 
+        If the model, its options and its reference rows are those of the latest version, none is added.
+
         Args:
             model: An estimator or pipeline of scikit-learn; a model of XGBoost, LightGBM or CatBoost; a PyTorch
                 module that takes tensors and returns one. Or the MLflow URI or directory of one of these,

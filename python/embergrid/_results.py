@@ -207,6 +207,8 @@ class Deployed:
     scores: list[str]
     #: A sentence that says whether it has a drift report.
     drift: str
+    #: False if the model was the latest version already, so that none was added.
+    is_new: bool
 
 
 @dataclass(slots=True)

@@ -172,8 +172,8 @@ impl Client {
     }
 
     /// Deploys a model. `reference` names the file with the reference rows for drift reports, and says
-    /// whether the deployment goes on if they are unfit. Gives the node's remark about drift reports, or an
-    /// empty text.
+    /// whether the deployment goes on if they are unfit. Gives the version's number, whether it is new, and
+    /// the node's remark about drift reports or an empty text.
     fn deploy(
         &self,
         name: String,
@@ -194,9 +194,10 @@ impl Client {
             is_reference_optional: is_reference_optional.unwrap_or_default(),
             ..Deployment::default()
         };
-        Call::new(
-            async move { client.deploy(model).await.map(|deployed| deployed.drift.unwrap_or_default()) },
-        )
+        Call::new(async move {
+            let deployed = client.deploy(model).await?;
+            Ok((deployed.version, deployed.is_new, deployed.drift.unwrap_or_default()))
+        })
     }
 
     fn set_alias(&self, name: String, alias: String, version: u32, force: bool) -> Call {

@@ -95,7 +95,6 @@ pub(crate) fn key_kind<'a>(map: &Description, keys: impl Iterator<Item = &'a Key
 pub(crate) struct ModelInfo {
     versions: HashMap<u32, VersionInfo>,
     aliases: BTreeMap<String, u32>,
-    next_version: u32,
 }
 
 #[derive(IntoPyObject)]
@@ -158,10 +157,6 @@ impl From<Resource<ModelSpec, ModelStatus>> for ModelInfo {
             let outputs = version.outputs.into_iter().map(OutputInfo::from);
             (version.version, VersionInfo { inputs: inputs.collect(), outputs: outputs.collect() })
         });
-        ModelInfo {
-            versions: versions.collect(),
-            aliases: model.spec.aliases,
-            next_version: model.status.next_version,
-        }
+        ModelInfo { versions: versions.collect(), aliases: model.spec.aliases }
     }
 }

@@ -232,3 +232,28 @@ def test_an_alias_moves_unless_a_bound_map_cannot_feed_the_model(grid, name):
     assert_close(grid.predict(name, rows), first.predict(PLAIN))
     grid.set_alias(name, "champion", grid.deploy(name, second, sample=rows).version)
     assert_close(grid.predict(f"{name}@champion", rows), second.predict(PLAIN))
+
+
+@pytest.mark.parametrize(
+    ("model", "rows"),
+    [
+        (prepared(linear_model.LogisticRegression()), X),
+        (xgboost.XGBClassifier(**TREES), PLAIN),
+        (lightgbm.LGBMClassifier(verbose=-1, **TREES), PLAIN),
+        (catboost.CatBoostClassifier(**CAT), PLAIN),
+    ],
+    ids=["sklearn", "xgboost", "lightgbm", "catboost"],
+)
+def test_a_repeated_deploy_adds_no_version(grid, name, model, rows):
+    model.fit(rows, BINARY)
+    deploys = [grid.deploy(name, model, sample=rows[:20], alias=alias) for alias in (None, "champion")]
+    assert [(each.version, each.is_new) for each in deploys] == [(1, True), (1, False)]
+    assert grid.get("model", name)["spec"]["aliases"] == {"champion": 1}
+
+
+def test_a_repeated_deploy_that_fails_leaves_the_version(grid, name):
+    model = linear_model.Ridge().fit(PLAIN, TARGET)
+    grid.deploy(name, model, sample=PLAIN)
+    with pytest.raises(embergrid.InvalidError, match="alias"):
+        grid.deploy(name, model, sample=PLAIN, alias="not an alias")
+    assert_close(grid.predict(f"{name}@1", PLAIN), model.predict(PLAIN))

@@ -76,7 +76,7 @@ def training(grid, name):
 def test_the_command_deploys_a_booster_with_the_features_of_the_signature(grid, name, save, run, flavor):
     model = boosted(X.to_numpy()) if flavor == "xgboost" else light()
     directory = save(flavor, getattr(model, "booster_", model))
-    for options, version in ([], 1), (["--version", "5"], 5), ([], 6):
+    for options, version in ([], 1), (["--version", "5"], 5), ([], 5):
         assert json.loads(run("--json", "model", "deploy", name, directory, *options))["version"] == version
     rows = X.mask(X > 0.9)
     assert_scores(grid, name, model.predict_proba(rows)[:, 1], rows[sorted(rows)])

@@ -39,9 +39,10 @@ def onnx_file(nodes, inputs, outputs):
 
 @pytest.fixture(scope="module", autouse=True)
 def models(address):
-    for name, datatypes, alias in [("echo", VALUES, None), ("one", ["FP32"], "champion"), ("one", ["FP32"], None)]:
+    versions = [("echo", VALUES, {}), ("one", ["FP32"], {"alias": "champion"}), ("one", ["FP32"], {"version": 2})]
+    for name, datatypes, params in versions:
         files = {"file": ("model.onnx", identity(datatypes))}
-        response = requests.post(f"http://{address}/v1/models/{name}/versions", params={"alias": alias}, files=files)
+        response = requests.post(f"http://{address}/v1/models/{name}/versions", params=params, files=files)
         assert response.ok, response.text
 
 

@@ -36,8 +36,8 @@ def test_a_feature_with_an_expression_needs_no_column(grid, name, bind, frame):
 
 @pytest.mark.parametrize("tag", ["champion", "1"])
 def test_a_promotion_or_a_rollback_is_not_undone_in_silence(grid, name, bind, frame, model, tag):
-    for alias in ["champion", "challenger"]:
-        grid.deploy(name, model, sample=frame.head(10), alias=alias)
+    for alias, until in [("champion", "2024-01-01"), ("challenger", "2024-02-01")]:
+        grid.deploy(name, model, sample=frame.head(10), alias=alias, trained_until=until)
     bind(frame, model=f"{name}@{tag}")
     binding = grid.binding(f"{name}-{name}")
     binding.shadow(f"{name}@2")

@@ -13,6 +13,44 @@ const MODEL: &str = "tree\nversion=v4\nnum_class=1\nnum_tree_per_iteration=1\nma
     pandas_categorical:[[\"DE\", \"NA\"]]\n";
 const ROWS: &str = "id;age;HomeCountry;p\n1;NA;NA;0,75\n2;30;DE;0,25\n3;41;;0,25\n";
 
+/// Another file for each version, with the same scores.
+fn retrained(version: u32) -> String {
+    MODEL.replace("[18:90]", &format!("[18:9{version}]"))
+}
+
+#[test]
+fn a_retried_release_adds_no_version_and_can_be_rolled_back() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
+    let node = Node::start(&[]);
+    let run = |line: &str| node.run(&line.split(' ').collect::<Vec<_>>()).json();
+    let model = path("risk.model");
+    let rows = path("rows.csv");
+    fs::write(&rows, ROWS).unwrap();
+    let release = |out: &str| {
+        let written = run(&format!("init {model} --rows {rows} --map people --out {}", path(out)));
+        for command in written["commands"].as_array().unwrap() {
+            run(command.as_str().unwrap().trim_start_matches("embergrid "));
+        }
+        written["version"].clone()
+    };
+    fs::write(&model, retrained(1)).unwrap();
+    assert_eq!(release("a"), 1);
+
+    // The job is retried in the same directory, and in a fresh one.
+    fs::write(&model, retrained(2)).unwrap();
+    for out in ["a", "a", "b"] {
+        assert_eq!(release(out), 2);
+    }
+    let bare = run(&format!("model deploy risk {model} --alias champion"));
+    assert!(bare["version"] == 2 && bare["is_new"] == false, "{bare}");
+    run("model alias risk champion 2");
+
+    run("binding rollback people");
+    run(r#"map put people 9 {"age":30,"HomeCountry":"DE"}"#);
+    assert_eq!(run("map get people 9")["lineage"][0]["model_version"], 1);
+}
+
 #[test]
 fn versions_follow_each_other_and_are_removed() {
     let folder = tempfile::tempdir().unwrap();
@@ -23,11 +61,11 @@ fn versions_follow_each_other_and_are_removed() {
     let rows = path("rows.csv");
     let init =
         |out: &str| run(&format!("init {model} --rows {rows} --map people --out {} --expect p", path(out)));
-    fs::write(&model, MODEL).unwrap();
     let wider = ROWS.replace('\n', ";note\n");
     for (version, out, text, files) in
         [(1, "a", ROWS, 4), (2, "a", ROWS, 2), (3, "a", wider.as_str(), 3), (4, "b", ROWS, 4)]
     {
+        fs::write(&model, retrained(version)).unwrap();
         fs::write(&rows, text).unwrap();
         let written = init(out).json();
         assert_eq!(written["files"].as_array().unwrap().len(), files, "{written}");
@@ -80,7 +118,7 @@ fn versions_follow_each_other_and_are_removed() {
     };
     run("model remove risk@1").json();
     run("model remove risk@5").json();
-    assert!(comes_to(1), "the other versions share their file");
+    assert!(comes_to(3), "the other versions keep their files");
     run("binding delete people").json();
     run("model remove risk").json();
     assert!(comes_to(0));
@@ -161,7 +199,7 @@ fn init_keeps_the_rules_of_the_binding_that_it_replaces() {
     let unfit = read("b/people.binding.toml").replace("[features]", "[features]\nage = 'gone'");
     fs::write(path("b/people.binding.toml"), unfit).unwrap();
     let pinned = init("b");
-    assert_eq!((pinned["model"].as_str(), &pinned["decision"]), (Some("risk@4"), &decided["decision"]));
+    assert_eq!((pinned["model"].as_str(), &pinned["decision"]), (Some("risk@1"), &decided["decision"]));
 
     // The rules are also appended to a file of the form `[binding.NAME]`.
     let table =
@@ -169,5 +207,5 @@ fn init_keeps_the_rules_of_the_binding_that_it_replaces() {
     fs::create_dir(path("c")).unwrap();
     fs::write(path("c/people.binding.toml"), table).unwrap();
     assert_eq!(init("c")["decision"], decided["decision"]);
-    assert!(read("c/people.v5.binding.toml").contains("\n[binding.people.decision]\n"));
+    assert!(read("c/people.v2.binding.toml").contains("\n[binding.people.decision]\n"));
 }

@@ -64,7 +64,11 @@ async fn a_version_inherits_or_says_what_changed_and_is_removed_when_nothing_nam
     let client = node.client().await;
     screening(&client).await;
     let bare = client.deploy(Deployment { manifest: None, ..model() }).await.unwrap();
-    assert_eq!((bare.version, bare.inherited_from, bare.changes), (2, Some(1), vec![]));
+    assert_eq!((bare.version, bare.is_new, bare.inherited_from), (2, true, Some(1)));
+    let warning = "warning: version 2 is the same model as version 1, so a rollback to that changes no score";
+    assert_eq!(bare.changes, [warning], "it lacks only the manifest's `[training]`");
+    let again = client.deploy(Deployment { manifest: None, ..model() }).await.unwrap();
+    assert_eq!((again.version, again.is_new, again.changes), (2, false, vec![]));
     let manifest = model()
         .manifest
         .map(|text| text.replace("version = 1", "version = 3").replace("mean_radius", "size"));
@@ -81,6 +85,19 @@ async fn a_version_inherits_or_says_what_changed_and_is_removed_when_nothing_nam
     assert!(client.models().await.unwrap().is_empty());
     assert_eq!(client.deploy(model()).await.unwrap().version, 1);
     node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_manifest_without_a_number_adds_a_version_unless_it_repeats_the_latest() {
+    let cluster = Cluster::found(2).await;
+    let deploys = [("a", 1, true), ("a", 1, false), ("b", 2, true), ("b", 2, false), ("a", 3, true)];
+    for (at, (feature, version, is_new)) in deploys.into_iter().enumerate() {
+        let manifest =
+            model().manifest.map(|text| text.replace("version = 1", "").replace("mean_radius", feature));
+        let client = cluster.client(at % 2).await;
+        let deployed = soon(client.deploy(Deployment { manifest, ..model() })).await.unwrap();
+        assert_eq!((deployed.version, deployed.is_new), (version, is_new), "deploy {at}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -87,7 +87,7 @@ def test_an_alias_that_fills_a_vector_column_moves_only_when_the_user_insists(em
         model = "withdrawals@live"
         outputs = { classes = "probabilities" }""")
     empty.run("model", "deploy", "withdrawals", "models/withdrawals/1", "--alias", "live")
-    empty.run("model", "deploy", "withdrawals", "models/withdrawals/1/model.onnx")
+    empty.run("model", "deploy", "withdrawals", "models/withdrawals/1/model.onnx", "--version", "2")
     empty.run("apply", "-f", tmp_path / "classes.toml")
     console = open_console(empty.nodes[0].address)
     console.go("models")

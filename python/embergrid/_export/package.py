@@ -188,14 +188,13 @@ class Package:
             )
         return replace(self, output=replace(self.output, labels=labels))
 
-    def manifest(self, name: str, version: int, atol: float) -> str:
+    def manifest(self, name: str, atol: float) -> str:
         inputs = {"inputs": [each.manifest() for each in self.inputs]}
         has_golden = len(self.golden_rows(atol)) > 0
         return to_json(
             {
                 "format": 1,
                 "name": name,
-                "version": version,
                 "file": FILES[self.kind],
                 "kind": self.kind,
                 "backend": self.backend,

@@ -14,7 +14,7 @@ import pandas as pd
 from .._frames import PandasFrame, listed
 from .._model import ModelVersion, move_alias
 from .._session import Session
-from ..errors import Error, ExportError, InvalidError, NotFoundError
+from ..errors import Error, ExportError, InvalidError
 from .package import DTYPES, FILES, Package
 from .probes import Halving, Probes
 from .reference import FILE, Reference
@@ -33,21 +33,17 @@ async def upload(
     alias: str | None,
     force: bool,
     tolerance: float,
-) -> tuple[ModelVersion, str]:
-    """Returns the version, and the sentence that says whether it has a drift report."""
+) -> tuple[ModelVersion, bool, str]:
+    """Returns the version, whether it is new, and the sentence that says whether it has a drift report."""
     atol = _absolute(tolerance, package)
     client, files = await session.client(), await session.compute(lambda: package.files(atol))
     probes = await session.compute(package.probes)
-    try:
-        number = (await session.run(client.model(name)))["next_version"]
-    except NotFoundError:
-        number = 1
-    manifest = package.manifest(name, number, atol)
+    manifest = package.manifest(name, atol)
     if reference:
         files.append((FILE, reference.content))
     try:
         declared = (FILE, reference.is_optional) if reference else None
-        drift = await session.run(client.deploy(name, manifest, FILES[package.kind], files, declared))
+        number, is_new, drift = await session.run(client.deploy(name, manifest, FILES[package.kind], files, declared))
     except InvalidError as error:
         if "reference" in error._detail:
             raise
@@ -63,16 +59,19 @@ async def upload(
         if alias is not None:
             await move_alias(session, name, alias, number, force)
     except Error:
-        await session.call("RemoveModel", model=name, version=number)
+        # A version that an earlier deploy has added may be serving, and is not this one's to remove.
+        if is_new:
+            await session.call("RemoveModel", model=name, version=number)
         raise
     except GeneratorExit:
         raise
     except BaseException:
         # An interrupt must not leave an unverified version as the highest.
-        with contextlib.suppress(Error):
-            await session.call("RemoveModel", model=name, version=number)
+        if is_new:
+            with contextlib.suppress(Error):
+                await session.call("RemoveModel", model=name, version=number)
         raise
-    return version, drift or "no drift report: it needs a `reference` of 1,000 rows"
+    return version, is_new, drift or "no drift report: it needs a `reference` of 1,000 rows"
 
 
 def _absolute(tolerance: float, package: Package) -> float:

@@ -25,8 +25,10 @@ pub struct Manifest {
     pub format: u32,
     /// The model's name.
     pub name: String,
-    /// The version number. It equals the name of the directory, and is never reused.
-    pub version: u32,
+    /// The version number. It equals the name of the directory, and is never reused. Without one the cluster
+    /// takes the next, unless its latest version is this one already.
+    #[serde(default)]
+    pub version: Option<u32>,
     /// The model file, beside the manifest.
     pub file: String,
     /// The model file's format.
@@ -129,12 +131,12 @@ fn default_atol() -> f64 {
 }
 
 impl Manifest {
-    /// A manifest for version 1 that describes no inputs and outputs.
+    /// A manifest without a version number that describes no inputs and outputs.
     pub fn new(name: &str, file: &str, kind: ModelKind) -> Self {
         Manifest {
             format: FORMAT,
             name: name.to_owned(),
-            version: 1,
+            version: None,
             file: file.to_owned(),
             kind,
             backend: None,
@@ -199,7 +201,7 @@ impl Manifest {
     fn check(&self) -> Result<()> {
         check_format(self.format, FORMAT)?;
         check_name("model", &self.name)?;
-        if self.version == 0 {
+        if self.version == Some(0) {
             return Err(Error::invalid("version = 0: versions count from 1"));
         }
         check_beside("file", &self.file)?;
@@ -284,7 +286,7 @@ library = "scikit-learn==1.7"
             manifest.golden,
             Some(GoldenFile { dirs: vec!["test_data_set_0".into()], rtol: 1e-5, atol: 1e-5 })
         );
-        assert_eq!((manifest.kind, manifest.version), (ModelKind::Onnx, 1));
+        assert_eq!((manifest.kind, manifest.version), (ModelKind::Onnx, Some(1)));
     }
 
     #[test]

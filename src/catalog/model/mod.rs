@@ -62,6 +62,12 @@ impl Model {
         &self.aliases
     }
 
+    /// The number of the latest version, if `version` differs from it in nothing but its number.
+    pub fn repeated_by(&self, version: &ModelVersion) -> Option<u32> {
+        let (&number, latest) = self.versions.last_key_value()?;
+        (**latest == ModelVersion { version: number, ..version.clone() }).then_some(number)
+    }
+
     /// The next version number: one more than the highest that was ever used.
     pub fn next_version(&self) -> u32 {
         let last = self.versions.keys().chain(&self.retired).max();
@@ -101,6 +107,11 @@ pub struct ModelVersion {
 }
 
 impl ModelVersion {
+    /// Whether the two differ at most in what no score depends on: number, reference data and provenance.
+    pub fn scores_as(&self, other: &ModelVersion) -> bool {
+        self.load_key() == other.load_key() && self.inputs == other.inputs && self.outputs == other.outputs
+    }
+
     /// The key under which a node holds this version in memory.
     pub fn load_key(&self) -> LoadKey {
         LoadKey { digest: self.digest, backend: self.backend }

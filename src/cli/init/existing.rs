@@ -14,7 +14,7 @@ use std::{
 use embergrid_api::resource::{
     binding::{BindingFile, BindingSpec},
     map::MapSpec,
-    model::OutputStatus,
+    model::{OutputStatus, VersionStatus},
 };
 use embergrid_base::row::{
     ADMITTED, BACKFILL, CONTEXT, CORRECTED, CREATED, Column, Kind, LABELS_ADMITTED, Schema,
@@ -35,6 +35,8 @@ const CLUSTER_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) struct Existing {
     /// The highest version so far; 0 if there is none.
     pub(super) version: u32,
+    /// The cluster's knowledge of that version.
+    pub(super) in_cluster: InCluster,
     /// The features of that version, in order.
     pub(super) features: Vec<String>,
     /// The outputs of the cluster's version: the one that scores the map, else the latest.
@@ -55,6 +57,17 @@ pub(super) struct Existing {
     pub(super) binding: Option<Document>,
     /// The cluster's bindings of the map, by name.
     pub(super) applied: BTreeMap<String, BindingSpec>,
+}
+
+/// The state of a version number in the cluster.
+#[derive(Debug, Default)]
+pub(super) enum InCluster {
+    /// The cluster has not used the number, or has not answered.
+    #[default]
+    Unused,
+    Deployed(Box<VersionStatus>),
+    /// The version was removed, and its number cannot be used again.
+    Removed,
 }
 
 /// A file that `init` writes, or keeps.
@@ -139,10 +152,19 @@ impl Existing {
         let serving = model.versions.iter().find(|version| Some(version.version) == serving);
         self.outputs =
             serving.or(model.versions.last()).map(|version| version.outputs.clone()).unwrap_or_default();
-        if let Some(latest) = model.versions.pop().filter(|latest| latest.version > self.version) {
-            self.features = latest.inputs.into_iter().flat_map(|input| input.features).collect();
+        let latest = model.versions.pop();
+        if let Some(latest) = latest.as_ref().filter(|latest| latest.version > self.version) {
+            self.features = latest.inputs.iter().flat_map(|input| input.features.clone()).collect();
         }
-        self.version = self.version.max(model.next_version.saturating_sub(1));
+
+        let highest = model.next_version.saturating_sub(1);
+        if highest >= self.version {
+            self.version = highest;
+            self.in_cluster = match latest {
+                Some(latest) if latest.version == highest => InCluster::Deployed(Box::new(latest)),
+                _ => InCluster::Removed,
+            };
+        }
     }
 
     /// Finds the maps from which this map copies columns (the lookups of its context), in the cluster or else

@@ -18,7 +18,7 @@ use embergrid_api::resource::{
 use embergrid_catalog::{ElementKind, NullPolicy};
 use embergrid_engine::Format;
 use embergrid_node::scoring::kind_of;
-use embergrid_types::KeyKind;
+use embergrid_types::{Digest, KeyKind};
 
 use super::{
     existing::{Document, Existing},
@@ -35,6 +35,10 @@ pub(super) struct Sketch<'a> {
     pub(super) map: &'a str,
     pub(super) model: &'a str,
     pub(super) model_bytes: &'a [u8],
+    /// The digest of the file that nodes load, which includes any preprocessing.
+    pub(super) digest: Digest,
+    /// Whether the model is the same as the latest version, and so keeps its number.
+    pub(super) is_repeat: bool,
     /// The preprocessing of a model of texts or images.
     pub(super) pretrained: Option<&'a Pretrained>,
     /// Whether the model can be explained without reference rows.
@@ -52,15 +56,26 @@ pub(super) struct Sketch<'a> {
 }
 
 impl Sketch<'_> {
-    /// The number of the new version.
+    /// The number of the version.
     pub(super) fn version(&self) -> u32 {
-        self.existing.version.saturating_add(1)
+        if self.is_repeat { self.existing.version } else { self.existing.version.saturating_add(1) }
     }
 
-    /// `STEM.ENDING` in the output directory, or `STEM.vN.ENDING` if that is taken.
+    /// The version's directory.
+    pub(super) fn version_path(&self) -> PathBuf {
+        self.out.join(self.model).join(self.version().to_string())
+    }
+
+    /// `STEM.ENDING` in the output directory, or `STEM.vN.ENDING` if that is taken. `N` is the version, or
+    /// the next free number if `init` has run for this version before.
     pub(super) fn path(&self, stem: &str, ending: &str) -> PathBuf {
         let first = self.out.join(format!("{stem}.{ending}"));
-        if first.exists() { self.out.join(format!("{stem}.v{}.{ending}", self.version())) } else { first }
+        if !first.exists() {
+            return first;
+        }
+
+        let numbered = |number: u32| self.out.join(format!("{stem}.v{number}.{ending}"));
+        (self.version().max(2)..=u32::MAX).map(numbered).find(|path| !path.exists()).unwrap_or(first)
     }
 
     /// The existing schema file, or a new one if that lacks a column of the sample or a stored score.

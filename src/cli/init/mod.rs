@@ -15,6 +15,7 @@ mod matching;
 mod order;
 mod output_dir;
 mod pretrained;
+mod repeat;
 mod scores;
 mod sections;
 mod survey;
@@ -31,7 +32,7 @@ use embergrid_api::resource::model::Training;
 use embergrid_base::row::Kind;
 use embergrid_engine::{Format, Model, Options};
 use embergrid_node::scoring::{Loaded, Signature, format_of, isolate_rows, suggested_deadline_ms};
-use embergrid_types::check_name;
+use embergrid_types::{Digest, check_name};
 use serde_json::json;
 
 use self::{
@@ -53,7 +54,7 @@ use crate::{clock::now, model::read_model};
 ///
 /// Features are found by name where the model names them, else by order; guesses are marked in the files.
 /// Every row is scored locally, and rows that the model refuses are reported. If the directory or the cluster
-/// already has the model, its next version is written.
+/// already has the model, its next version is written, unless it is the same as the latest.
 ///
 /// For a downloaded model of texts or images, the length, size, pooling and labels come from its
 /// configuration, and only the first rows are scored.
@@ -104,13 +105,14 @@ struct GivenModel {
 }
 
 impl GivenModel {
-    /// Loads it as a node would.
-    fn load(&self) -> embergrid_types::Result<Model> {
+    /// Loads it as a node would, and gives the digest of the file that the node would store.
+    fn load(&self) -> embergrid_types::Result<(Model, Digest)> {
         let rewritten = match &self.pretrained {
             Some(pretrained) => pretrained.rewrite(&self.bytes)?,
             None => None,
         };
-        Ok(Model::load(rewritten.as_ref().unwrap_or(&self.bytes), self.format, &Options::default())?)
+        let bytes = rewritten.as_ref().unwrap_or(&self.bytes);
+        Ok((Model::load(bytes, self.format, &Options::default())?, Digest::of(bytes)))
     }
 }
 
@@ -118,7 +120,7 @@ impl Init {
     pub(super) fn run(mut self, env: &CommandEnv) -> Result {
         check_name("map", self.map())?;
         let source = self.read_model()?;
-        let mut model = source.load().map_err(|error| error.within(self.model.display()))?;
+        let (mut model, digest) = source.load().map_err(|error| error.within(self.model.display()))?;
         let GivenModel { bytes, format, training, pretrained } = source;
 
         let (name, existing) = self.existing(env)?;
@@ -154,10 +156,12 @@ impl Init {
         let scores = Scores::choose(&table, &signature.outputs)?;
         // Without a binding file, first try the score columns of the cluster's binding.
         let held = if existing.binding.is_none() { scores.held(&existing) } else { None };
-        let sketch = Sketch {
+        let mut sketch = Sketch {
             map: self.map(),
             model: &name,
             model_bytes: &bytes,
+            digest,
+            is_repeat: false,
             pretrained: pretrained.as_ref(),
             has_tree_shap: loaded.model.has_tree_shap(),
             deadline_ms: suggested_deadline_ms(loaded.latency_us().unwrap_or(0)),
@@ -170,6 +174,7 @@ impl Init {
             scores: held.as_ref().unwrap_or(&scores),
             existing: &existing,
         };
+        sketch.is_repeat = repeat::is_repeat(&sketch, &loaded.model)?;
 
         // Prefer a binding that follows the model's alias. If this version does not fit the existing
         // definitions, pin it: write a new binding that names the version by its number.
@@ -311,6 +316,9 @@ fn finish(env: &CommandEnv, dir: &OutputDir<'_>, outcome: &Outcome) -> Result {
 fn notes(dir: &OutputDir<'_>, outcome: &Outcome) -> Vec<String> {
     let Sketch { map, table, features, existing, .. } = dir.sketch;
     let mut notes = Vec::new();
+    if dir.sketch.is_repeat {
+        notes.push(format!("The model is the same as version {}, and keeps that number.", existing.version));
+    }
     if features.are_guessed() {
         notes.push(
             "The order of the features is a guess: see the comment in the manifest. `--expect` checks it."
@@ -318,6 +326,7 @@ fn notes(dir: &OutputDir<'_>, outcome: &Outcome) -> Vec<String> {
         );
     }
     if dir.is_pinned
+        && dir.binding.is_new
         && let Some(before) = &existing.binding
     {
         notes.push(format!(

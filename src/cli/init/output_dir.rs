@@ -42,11 +42,16 @@ impl<'a> OutputDir<'a> {
         // An existing binding keeps its score columns, regardless of this version's output names.
         let has_scores = sketch.existing.binding.is_some() && sketch.existing.map.is_some();
         let binding = sketch.existing.binding.clone().unwrap_or_else(|| sketch.binding(ALIAS));
+
+        // An earlier run for the same version may have pinned it.
+        let pinned = format!("{}@{}", sketch.model, sketch.version());
+        let is_pinned = BindingFile::parse("the binding", &binding.text)
+            .is_ok_and(|file| file.spec.model.is_some_and(|model| model.to_string() == pinned));
         Ok(OutputDir {
             sketch,
             schema: sketch.schema(if has_scores { &[] } else { &sketch.scores.columns }),
             binding: carry_over(&sketch, binding)?,
-            is_pinned: false,
+            is_pinned,
             numbered: numbered.map(|copy| (copy, sketch.path("rows", "csv"))),
         })
     }
@@ -69,27 +74,26 @@ impl<'a> OutputDir<'a> {
         }
     }
 
-    fn version_path(&self) -> PathBuf {
-        self.sketch.out.join(self.sketch.model).join(self.sketch.version().to_string())
-    }
-
     /// Writes all new files, or none if one of them exists.
     pub(super) fn write(&self) -> Result<Vec<PathBuf>> {
         let sketch = &self.sketch;
-        let version = self.version_path();
+        let version = self.sketch.version_path();
+        let has_version = sketch.is_repeat && version.exists();
         let manifest = self.sketch.manifest();
         let mut files: Vec<(PathBuf, Box<dyn Read + '_>)> = Vec::new();
         for (is_new, path, bytes) in [
             (self.schema.is_new, self.schema.path.clone(), self.schema.text.as_bytes()),
-            (true, version.join(sketch.format.file(sketch.model_bytes)), sketch.model_bytes),
-            (true, version.join("manifest.toml"), manifest.as_bytes()),
+            (!has_version, version.join(sketch.format.file(sketch.model_bytes)), sketch.model_bytes),
+            (!has_version, version.join("manifest.toml"), manifest.as_bytes()),
             (self.binding.is_new, self.binding.path.clone(), self.binding.text.as_bytes()),
         ] {
             if is_new {
                 files.push((path, Box::new(bytes)));
             }
         }
-        if let Some(tokenizer) = sketch.pretrained.and_then(|pretrained| pretrained.tokenizer.as_deref()) {
+        if !has_version
+            && let Some(tokenizer) = sketch.pretrained.and_then(|pretrained| pretrained.tokenizer.as_deref())
+        {
             files.push((version.join(TOKENIZER), Box::new(tokenizer)));
         }
         if let Some((copy, path)) = &self.numbered {
@@ -121,7 +125,7 @@ impl<'a> OutputDir<'a> {
         let alias = if self.is_pinned { String::new() } else { format!(" --alias {ALIAS}{force}") };
         let mut commands = vec![
             format!("embergrid map create {map} --schema {}", word(&self.schema.path)),
-            format!("embergrid model deploy {model} {}{alias}", word(&self.version_path())),
+            format!("embergrid model deploy {model} {}{alias}", word(&self.sketch.version_path())),
             format!("embergrid binding apply {}", word(&self.binding.path)),
         ];
         if self.is_pinned {

@@ -17,9 +17,10 @@ use embergrid_core::binding::{self, Compiled, OutputPlan, Scores};
 use embergrid_engine::Model;
 use embergrid_node::scoring::{Loaded, Models, Signature, kind_of, score_rows};
 use embergrid_row_files::{Format, Line, Parsed, Shape, WORDS, unreadable};
-use embergrid_types::{Digest, Error, NodeId, Result};
+use embergrid_types::{Error, NodeId, Result};
 
 use super::{
+    files::Sketch,
     output_dir::{ALIAS, OutputDir},
     table::Table,
 };
@@ -84,6 +85,26 @@ impl Refused {
     }
 }
 
+/// The version that a deploy of the generated files would add.
+pub(super) fn model_version(sketch: &Sketch<'_>, model: &Model) -> Result<ModelVersion> {
+    let manifest = Manifest::parse("the manifest", &sketch.manifest())?;
+    let Signature { inputs, outputs } = Signature::of(model, Some(&manifest))?;
+    Ok(ModelVersion {
+        rewrite: manifest.rewrite(),
+        name: manifest.name,
+        version: sketch.version(),
+        digest: sketch.digest,
+        kind: kind_of(sketch.format),
+        backend: manifest.backend,
+        bytes: sketch.model_bytes.len() as u64,
+        reference: None,
+        has_tree_shap: model.has_tree_shap(),
+        inputs,
+        outputs,
+        training: manifest.training,
+    })
+}
+
 impl Trial {
     /// Creates the map, adds the model and applies the binding, as a cluster would.
     pub(super) fn new(dir: &OutputDir<'_>, model: &Model) -> Result<Self> {
@@ -93,22 +114,7 @@ impl Trial {
         // has.
         file.spec.reasons = None;
 
-        let manifest = Manifest::parse("the manifest", &sketch.manifest())?;
-        let Signature { inputs, outputs } = Signature::of(model, Some(&manifest))?;
-        let version = ModelVersion {
-            rewrite: manifest.rewrite(),
-            name: manifest.name,
-            version: manifest.version,
-            digest: Digest::of(sketch.model_bytes),
-            kind: kind_of(sketch.format),
-            backend: manifest.backend,
-            bytes: sketch.model_bytes.len() as u64,
-            reference: None,
-            has_tree_shap: model.has_tree_shap(),
-            inputs,
-            outputs,
-            training: manifest.training,
-        };
+        let version = model_version(sketch, model)?;
 
         // The private catalog describes a cluster of one node with one partition. Nothing connects to its
         // addresses.

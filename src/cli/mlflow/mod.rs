@@ -25,7 +25,7 @@ const MAX_DESCRIPTOR_BYTES: usize = 1 << 20;
 pub(super) struct MlflowModel {
     /// The model file, with its external data.
     pub(super) bytes: Vec<u8>,
-    /// The derived manifest. It says version 1 of `model`, because the directory has neither name nor number.
+    /// The derived manifest. It names the model `model`, because the directory has no name for it.
     pub(super) manifest: Manifest,
 }
 

@@ -22,7 +22,8 @@ pub(super) struct Deploy {
     /// A version directory with its manifest, an MLflow directory, or a bare model file, which inherits the
     /// features, nulls and backend of the previous version.
     path: PathBuf,
-    /// The version, if the manifest has none; never reused.
+    /// The version, if the manifest has none; never reused. By default the next, unless the model is the same
+    /// as the latest version.
     #[arg(long, value_name = "N")]
     version: Option<u32>,
     /// The end of the training data, as a date or in RFC 3339: backtests leave out earlier rows. It overrides
@@ -45,7 +46,7 @@ pub(super) struct Deploy {
 impl Deploy {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let files = match MlflowModel::read(&self.path)? {
-            Some(model) => package::of_mlflow(model, &env.connect().await?, &self.name, self.version).await?,
+            Some(model) => package::of_mlflow(model, &self.name),
             None => package::read(&self.path)?,
         };
         let mut deployment = Deployment {
@@ -64,6 +65,7 @@ impl Deploy {
         let object = json!({
             "name": deployed.name,
             "version": deployed.version,
+            "is_new": deployed.is_new,
             "digest": deployed.digest,
             "alias": deployed.alias,
             "nodes": deployed.nodes,
@@ -76,6 +78,10 @@ impl Deploy {
         let text = format!("deployed {}@{}{alias} on {nodes}", deployed.name, deployed.version);
         env.output.answer(&object, text)?;
 
+        if !deployed.is_new {
+            env.output
+                .note(format_args!("No version was added: this is version {} already.", deployed.version));
+        }
         if let Some(before) = deployed.inherited_from {
             env.output.note(format_args!(
                 "Settings that the file lacks (features, nulls, backend) are inherited from version {before}."

@@ -12,10 +12,10 @@ use std::{
 use bytes::Bytes;
 use embergrid_api::resource::Json;
 use embergrid_catalog::Manifest;
-use embergrid_client::{Client, Deployment};
+use embergrid_client::Deployment;
 use embergrid_engine::{Format, Limits};
 use embergrid_row_files::unreadable;
-use embergrid_types::{Class, Error, Result};
+use embergrid_types::{Error, Result};
 
 use crate::{command_env::read_text, mlflow::MlflowModel};
 
@@ -61,22 +61,10 @@ pub(super) fn add_reference(deployment: &mut Deployment, path: &Path) -> Result<
     Ok(())
 }
 
-/// Packs a model of MLflow as a version of `name`, by default the next.
-pub(super) async fn of_mlflow(
-    model: MlflowModel,
-    client: &Client,
-    name: &str,
-    version: Option<u32>,
-) -> Result<Deployment> {
-    let next = match client.model(name).await {
-        Err(error) if error.class == Class::NotFound => 1,
-        known => known?.status.next_version,
-    };
-    let manifest = Manifest { name: name.to_owned(), version: version.unwrap_or(next), ..model.manifest };
-    Ok(Deployment {
-        manifest: Some(Json::of(&manifest).to_string()),
-        ..bare(manifest.file, model.bytes.into())
-    })
+/// Packs a model of MLflow as a version of `name`.
+pub(super) fn of_mlflow(model: MlflowModel, name: &str) -> Deployment {
+    let manifest = Manifest { name: name.to_owned(), ..model.manifest };
+    Deployment { manifest: Some(Json::of(&manifest).to_string()), ..bare(manifest.file, model.bytes.into()) }
 }
 
 /// Finds the model file in a directory without a manifest, by its name.

@@ -358,7 +358,9 @@ impl<const LANES: usize> Input<'_, '_, LANES> {
         for lane in self.refusals.alive {
             let out = &mut out[lane * self.plan.width..][..len];
             match value(lane) {
-                Scalar::Vector(vector) if self.plan.null == NullPolicy::Reject && vector.iter().any(f32::is_nan) => {
+                Scalar::Vector(vector)
+                    if self.plan.null == NullPolicy::Reject && vector.iter().any(f32::is_nan) =>
+                {
                     let remedy = "give it a number, in a sequence with `coalesce` under `of`";
                     let error = self.incomplete_vector_error(feature, "has an element that is NaN", remedy);
                     self.refusals.add(lane, error);

@@ -11,7 +11,11 @@ use embergrid_base::row::tuple;
 use embergrid_definitions::expr::{RowInput, SLICE_STEPS, StepBudget};
 use embergrid_types::Result;
 
-use super::{Batch, Partial, Plan, groups::MergedGroups, sorter::{Sorter, TieBreak}};
+use super::{
+    Batch, Partial, Plan,
+    groups::MergedGroups,
+    sorter::{Sorter, TieBreak},
+};
 
 /// Merges the partial results of one query. Call [`merge`](Self::merge) for each of them, then
 /// [`drain`](Self::drain) until it [is empty](Self::is_empty).

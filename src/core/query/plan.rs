@@ -23,7 +23,12 @@ use embergrid_definitions::expr::{
 use embergrid_types::{Error, Key, KeyRef, Result};
 use serde::{Deserialize, Serialize};
 
-use super::{Arguments, Batch, Context, Predictor, groups::PartialGroups, sorter::{Sorter, TieBreak}, values::project};
+use super::{
+    Arguments, Batch, Context, Predictor,
+    groups::PartialGroups,
+    sorter::{Sorter, TieBreak},
+    values::project,
+};
 use crate::{
     binding::{Compiled, Scores},
     filter::scanned_source,

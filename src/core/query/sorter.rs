@@ -85,7 +85,12 @@ impl Sorter {
     }
 
     /// Adds a row or a group.
-    pub(super) fn add(&mut self, select: &Select, row_input: &RowInput<'_>, tie_break: TieBreak<'_>) -> Result<()> {
+    pub(super) fn add(
+        &mut self,
+        select: &Select,
+        row_input: &RowInput<'_>,
+        tie_break: TieBreak<'_>,
+    ) -> Result<()> {
         let key = &mut self.key;
         key.clear();
         for (expr, direction) in &select.order {

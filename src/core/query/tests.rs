@@ -129,7 +129,10 @@ fn the_key_or_the_values_of_the_group_break_ties() {
         ("SELECT id FROM m ORDER BY x", "6; 4; 5; 1; 2; 3"),
         ("SELECT id FROM m ORDER BY dot(v, v)", "1; 2; 3; 4; 5; 6"),
         ("SELECT 3 - id AS g FROM m GROUP BY g ORDER BY count(*) DESC", "-3; -2; -1; 0; 1; 2"),
-        ("SELECT DISTINCT n > 0 AS p, 3 - id FROM m ORDER BY p", "false -1; false 0; true -3; true -2; true 1; true 2"),
+        (
+            "SELECT DISTINCT n > 0 AS p, 3 - id FROM m ORDER BY p",
+            "false -1; false 0; true -3; true -2; true 1; true 2",
+        ),
         ("SELECT DISTINCT count(*) AS c, n > 0 FROM m GROUP BY n ORDER BY c", "2 false; 2 true"),
     ] {
         assert_pages(&map, rows(&map), text, expected);

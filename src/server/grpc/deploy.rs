@@ -29,6 +29,7 @@ pub(super) async fn answer(
     Ok(v1::DeployReply {
         name: deployed.name,
         version: deployed.version,
+        is_new: deployed.is_new,
         digest: deployed.digest.to_string(),
         alias: deployed.alias,
         nodes: deployed.nodes,

@@ -32,6 +32,8 @@ pub(super) struct Upload {
 pub(super) struct DeployedModel {
     name: String,
     version: u32,
+    /// Whether this deploy has added the version; `false` if it was there already.
+    is_new: bool,
     digest: String,
     alias: Option<String>,
     nodes: u32,
@@ -50,9 +52,9 @@ pub(super) async fn deploy(call: Call) -> Result<Response> {
     )
     .await;
 
-    let Deployed { name, version, digest, alias, nodes, inherited_from, changes, drift } = outcome?;
+    let Deployed { name, version, is_new, digest, alias, nodes, inherited_from, changes, drift } = outcome?;
     let digest = digest.to_string();
-    respond(&DeployedModel { name, version, digest, alias, nodes, inherited_from, changes, drift })
+    respond(&DeployedModel { name, version, is_new, digest, alias, nodes, inherited_from, changes, drift })
 }
 
 async fn package(call: &Call) -> Result<Package> {

@@ -6,6 +6,10 @@
 //! uploads the files to every other live node, and each loads the model and runs its *golden samples* (inputs
 //! with expected outputs), since results may differ between CPUs.
 //!
+//! A deploy is idempotent. If it states no version number and brings what is already the latest version, it
+//! adds none. Otherwise a release job that is retried would make a rollback return to the same model. Such a
+//! deploy still takes every step, so it also moves the alias, and replaces a damaged file.
+//!
 //! A node that is down fetches the file later, when it sees the version in the catalog, the cluster's
 //! replicated metadata. A model that names a backend which some nodes may lack is deployed only while all
 //! nodes are up.
@@ -22,7 +26,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use embergrid_catalog::{Command, LoadKey, ModelVersion, UserId};
+use embergrid_catalog::{Command, LoadKey, Model, ModelVersion, UserId};
 use embergrid_control::try_blocking;
 use embergrid_core::binding::mixed_vectors;
 use embergrid_types::{Digest, Error, Incarnation, NodeId, Result, Timestamp};
@@ -45,7 +49,7 @@ const SETTLE_WITHIN: Duration = Duration::from_secs(10);
 pub struct Package {
     /// The model's name.
     pub name: String,
-    /// Its version; none: the manifest's, or the next.
+    /// Its version; none: the manifest's, or else the next, unless it is the same as the latest.
     pub version: Option<u32>,
     /// The end of its training data, which overrides the manifest's.
     pub trained_until: Option<Timestamp>,
@@ -77,6 +81,8 @@ pub struct Deployed {
     pub name: String,
     /// The version deployed.
     pub version: u32,
+    /// Whether this deploy has added the version; `false` if it was there already.
+    pub is_new: bool,
     /// The digest of the model file.
     pub digest: Digest,
     /// The alias that names it now.
@@ -132,6 +138,7 @@ impl Grid {
         // fails.
         let deployed = async {
             self.check_backend(package.clone(), &others).await?;
+            let is_numbered = Self::states_version(package.clone()).await?;
             let mut package = self.rewrite_model(package).await?;
             let mut version = self.try_model(deploy, package.clone()).await?;
             // Fixes the version number, so that other nodes do not choose one.
@@ -143,28 +150,34 @@ impl Grid {
                 version.training.check()?;
             }
 
+            let mut drift = match package.reference.take() {
+                Some(file) => Some(self.attach_reference(&mut version, file).await?),
+                None => None,
+            };
+
+            // Only now is the version complete, and can be compared with the latest.
             let name = version.name.clone();
+            let model = self.catalog().models().get(&name).cloned().unwrap_or_default();
+            if !is_numbered && let Some(latest) = model.repeated_by(&version) {
+                version.version = latest;
+            }
+
             let number = version.version;
             let digest = version.digest;
             let alias = package.alias.clone();
-            let model = self.catalog().models().get(&name).cloned().unwrap_or_default();
-            let mut changes = model.changes(&version);
-
-            let drift = match package.reference.take() {
-                Some(file) => Some(self.attach_reference(&mut version, file).await?),
-                None => {
-                    model.version_before(number).filter(|before| before.reference.is_some()).map(|before| {
-                        format!(
-                            "no drift report: the reference of version {} is not inherited",
-                            before.version
-                        )
-                    })
+            let is_new = !model.versions().contains_key(&number);
+            let mut changes = Vec::new();
+            let mut inherited_from = None;
+            if is_new && let Some(previous) = model.version_before(number) {
+                changes = changes_since(previous, &version, &model);
+                inherited_from = package.manifest.is_none().then_some(previous.version);
+                if drift.is_none() && previous.reference.is_some() {
+                    let previous = previous.version;
+                    drift = Some(format!(
+                        "no drift report: the reference of version {previous} is not inherited"
+                    ));
                 }
-            };
-            let inherited_from = match model.version_before(number) {
-                Some(before) if package.manifest.is_none() => Some(before.version),
-                _ => None,
-            };
+            }
 
             let before = self.catalog();
             self.propose(Command::AddModel {
@@ -184,6 +197,7 @@ impl Grid {
             Ok(Deployed {
                 name,
                 version: number,
+                is_new,
                 digest,
                 alias,
                 nodes: 1 + others.len() as u32,
@@ -197,6 +211,12 @@ impl Grid {
         self.settle(deploy);
         self.settle_elsewhere(deploy.number, &others).await;
         deployed
+    }
+
+    /// Whether the package or its manifest states a version number.
+    async fn states_version(package: Package) -> Result<bool> {
+        let stated = move || trial::stated_version(&package, trial::manifest(&package)?.as_ref());
+        Ok(try_blocking("failed to read the manifest", stated).await?.is_some())
     }
 
     /// Refuses a model whose backend this node lacks, or a node that is down may lack. The nodes in `others`
@@ -355,4 +375,16 @@ impl Grid {
     pub fn answer_deploys(&self, most_bytes: usize) {
         upload::answer(self, most_bytes);
     }
+}
+
+/// The sentences that tell how a new version of `model` differs from the `previous` one.
+fn changes_since(previous: &ModelVersion, version: &ModelVersion, model: &Model) -> Vec<String> {
+    let mut changes = model.changes(version);
+    if version.scores_as(previous) {
+        changes.push(format!(
+            "warning: version {} is the same model as version {}, so a rollback to that changes no score",
+            version.version, previous.version
+        ));
+    }
+    changes
 }

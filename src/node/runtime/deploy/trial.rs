@@ -58,7 +58,7 @@ pub(super) fn prepare(
     let manifest = manifest(package)?;
     let backend = backend(package, manifest.as_ref(), known);
     let options = &options_for(backend, options)?;
-    let number = agree(package, manifest.as_ref(), known.next_version())?;
+    let number = stated_version(package, manifest.as_ref())?.unwrap_or(known.next_version());
 
     let file = manifest.as_ref().map_or(package.model_file.as_str(), |manifest| manifest.file.as_str());
     let bytes = uploaded(package, "the model file", file)?.clone();
@@ -116,9 +116,9 @@ pub(super) fn backend(
     }
 }
 
-/// The version number. Fails if the command line and the manifest disagree.
-fn agree(package: &Package, manifest: Option<&Manifest>, next_version: u32) -> Result<u32> {
-    let Some(manifest) = manifest else { return Ok(package.version.unwrap_or(next_version)) };
+/// The version number, if the deploy states one. Fails if the command line and the manifest disagree.
+pub(super) fn stated_version(package: &Package, manifest: Option<&Manifest>) -> Result<Option<u32>> {
+    let Some(manifest) = manifest else { return Ok(package.version) };
     if manifest.name != package.name {
         return Err(Error::invalid(format!(
             "manifest.toml describes the model `{}`, not `{}`",
@@ -127,13 +127,12 @@ fn agree(package: &Package, manifest: Option<&Manifest>, next_version: u32) -> R
         .hint("deploy it under its own name, or change the manifest"));
     }
 
-    match package.version {
-        Some(version) if version != manifest.version => Err(Error::invalid(format!(
-            "manifest.toml describes version {}, not {version}",
-            manifest.version
-        ))
-        .hint("omit --version, or change the manifest")),
-        _ => Ok(manifest.version),
+    match (package.version, manifest.version) {
+        (Some(given), Some(described)) if given != described => {
+            Err(Error::invalid(format!("manifest.toml describes version {described}, not {given}"))
+                .hint("omit --version, or change the manifest"))
+        }
+        (given, described) => Ok(given.or(described)),
     }
 }
 
