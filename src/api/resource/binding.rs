@@ -51,6 +51,9 @@ pub struct BindingSpec {
     /// The treatment of a write whose score is late.
     #[serde(default)]
     pub on_deadline: OnDeadline,
+    /// The treatment of NaN in a feature.
+    #[serde(default)]
+    pub nan: Nan,
     /// The SQL expression of each feature. A feature that is not listed is read from the column of the same
     /// name. It may read the scores of the map's other bindings, without a cycle.
     #[serde(default)]
@@ -218,6 +221,17 @@ pub enum OnDeadline {
     StoreUnscored,
 }
 
+/// The treatment of NaN in a feature.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Nan {
+    /// NaN counts as null, so it reaches a model that takes nulls.
+    #[default]
+    Pass,
+    /// The row is refused, even if the model takes nulls.
+    Reject,
+}
+
 /// A reference to a model version: `name@alias` or `name@1`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
@@ -294,6 +308,7 @@ model = "breast-cancer@champion"
 mode = "sync"
 deadline_ms = 50
 on_deadline = "store_unscored"
+nan = "reject"
 [features]
 mean_texture = "coalesce(mean_texture, 19.3)"
 [outputs]
@@ -318,6 +333,7 @@ malignant = "probabilities.malignant"
                 mode: Mode::Sync,
                 deadline_ms: 50,
                 on_deadline: OnDeadline::StoreUnscored,
+                nan: Nan::Reject,
                 features: [("mean_texture".to_owned(), "coalesce(mean_texture, 19.3)".to_owned())].into(),
                 outputs: [("malignant".to_owned(), "probabilities.malignant".to_owned())].into(),
             }

@@ -29,7 +29,7 @@ const PLAIN: &[(&str, &str)] = &[
     ("map.context.windows", "on"),
     ("map.context.windows.features", "name agg over n pad q half_life"),
     ("map.context.lookups", "name"),
-    ("binding", "mode deadline_ms on_deadline outputs"),
+    ("binding", "mode deadline_ms on_deadline nan outputs"),
     ("binding.decision", "column rule_column otherwise fallback"),
     ("binding.decision.rules", "name then"),
     ("binding.reasons", "column top score adverse groups"),

@@ -76,6 +76,7 @@ fn compile_binding(binding: &Binding, map: &Map, model: &ModelVersion, purpose: 
         mode: spec.mode,
         deadline_us: spec.deadline_ms.saturating_mul(1000),
         on_deadline: spec.on_deadline,
+        nan: spec.nan,
         outputs: outputs::plan(binding, schema, model)?,
         score_inputs: score_inputs(&inputs, schema),
         reads: reads::plan(binding, &inputs, schema),

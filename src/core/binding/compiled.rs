@@ -6,7 +6,7 @@
 
 use std::{ops::Range, sync::Arc};
 
-use embergrid_api::resource::binding::{Mode, OnDeadline};
+use embergrid_api::resource::binding::{Mode, Nan, OnDeadline};
 use embergrid_base::row::Kind;
 use embergrid_catalog::{ElementKind, LoadKey, ModelVersion, NullPolicy};
 use embergrid_definitions::expr::{Expr, Program};
@@ -36,6 +36,8 @@ pub struct Compiled {
     pub deadline_us: u64,
     /// The treatment of a write whose score is late.
     pub on_deadline: OnDeadline,
+    /// The treatment of NaN in a feature.
+    pub(super) nan: Nan,
     /// The output element that fills each score column.
     pub outputs: Vec<OutputPlan>,
     /// The score columns of other bindings that the features read, in ascending order.

@@ -6,7 +6,7 @@
 //! feature's type and the dispatch of an expression's instructions are paid once for all its rows.
 //!
 //! NaN is treated as null, as in SQL and in data frames. So `0.0 / 0` reaches a model that takes missing
-//! values, just as it did in training.
+//! values, just as it did in training, unless the binding has `nan = "reject"`.
 //!
 //! A row is *refused* if the model cannot take it: a feature is null or NaN where that is not allowed, an
 //! expression fails, or a category is unknown. That does not fail the other rows. The refused row keeps its
@@ -14,6 +14,7 @@
 
 use std::collections::BTreeMap;
 
+use embergrid_api::resource::binding::Nan;
 use embergrid_base::row::{Kind, MAX_ROW_BYTES, RowRef, Scalar, Slot};
 use embergrid_catalog::{ElementKind, NullPolicy};
 use embergrid_definitions::expr::{BatchRow, Expr, LaneMask, MAX_LANES, Machine, StepBudget};
@@ -365,6 +366,12 @@ impl<const LANES: usize> Input<'_, '_, LANES> {
                     let error = self.incomplete_vector_error(feature, "has an element that is NaN", remedy);
                     self.refusals.add(lane, error);
                 }
+                Scalar::Vector(vector)
+                    if self.binding.nan == Nan::Reject && vector.iter().any(f32::is_nan) =>
+                {
+                    let error = self.nan_error(feature);
+                    self.refusals.add(lane, error);
+                }
                 Scalar::Vector(vector) => {
                     for (target, element) in out.iter_mut().zip(vector.iter()) {
                         *target = E::from_f32(element);
@@ -382,6 +389,12 @@ impl<const LANES: usize> Input<'_, '_, LANES> {
     }
 
     #[cold]
+    fn nan_error(&self, feature: &FeaturePlan) -> Error {
+        Error::invalid(format!("the feature `{}` is NaN", feature.name))
+            .hint(format!("the binding `{}` has `nan = \"reject\"`: write a number", self.binding.name))
+    }
+
+    #[cold]
     fn incomplete_vector_error(&self, feature: &FeaturePlan, fault: &str, remedy: &str) -> Error {
         Error::invalid(format!("the feature `{}` {fault}", feature.name))
             .hint(format!("the model `{}` takes no nulls: {remedy}", self.binding.model.name))
@@ -391,6 +404,9 @@ impl<const LANES: usize> Input<'_, '_, LANES> {
     /// model takes no nulls.
     #[cold]
     fn null_element<E: Element>(&self, feature: &FeaturePlan, value: Scalar<'_>) -> Result<E> {
+        if is_nan(value) && self.binding.nan == Nan::Reject {
+            return Err(self.nan_error(feature));
+        }
         if let Some(missing) = self.plan.missing.as_deref().and_then(E::from_text) {
             return Ok(missing);
         }

@@ -1,6 +1,6 @@
 use std::{collections::BTreeMap, sync::Arc};
 
-use embergrid_api::resource::binding::{BindingFile, BindingSpec};
+use embergrid_api::resource::binding::{BindingFile, BindingSpec, Nan};
 use embergrid_base::row::{
     Builder, Column, Kind, RowRef, Scalar, Schema, Writer,
     schema_file::{MapFile, WhenFull},
@@ -405,6 +405,16 @@ fn stored_and_computed_nan_reach_an_input_that_takes_nulls() {
     let binding = compiled(BindingSpec { features, ..file() }, inputs).unwrap();
     let Matrix::F32 { data, .. } = &gathered(&binding, &bytes).unwrap()[0] else { panic!() };
     assert!(data.len() == 2 && data.iter().all(|value| value.is_nan()));
+}
+
+#[test]
+fn a_binding_can_refuse_nan_although_the_input_takes_nulls() {
+    let inputs =
+        vec![InputSignature { null: NullPolicy::Nan, ..input("X", ElementKind::F32, 1, &["amount"]) }];
+    let binding = compiled(BindingSpec { nan: Nan::Reject, ..file() }, inputs).unwrap();
+
+    let nan = row(&[("amount", Scalar::F64(f64::NAN)), ("count", Scalar::I64(1))]);
+    assert_eq!(gathered(&binding, &nan).unwrap_err().message, "the feature `amount` is NaN");
 }
 
 #[test]

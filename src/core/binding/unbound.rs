@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use embergrid_api::resource::binding::{Mode, OnDeadline};
+use embergrid_api::resource::binding::{Mode, Nan, OnDeadline};
 use embergrid_base::row::{Kind, Schema};
 use embergrid_catalog::{Location, ModelVersion};
 use embergrid_definitions::expr::Expr;
@@ -76,6 +76,7 @@ impl Compiled {
             mode: Mode::Sync,
             deadline_us: u64::MAX,
             on_deadline: OnDeadline::Reject,
+            nan: Nan::Pass,
             outputs,
             score_inputs: Vec::new(),
             reads: ReadSet::default(),

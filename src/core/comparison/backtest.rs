@@ -404,5 +404,8 @@ fn matches_canary(tested: &Binding, stable: &Binding) -> bool {
 
 /// Whether two revisions give every row the same scores.
 fn scores_alike(a: &Binding, b: &Binding) -> bool {
-    a.model() == b.model() && a.spec.features == b.spec.features && a.spec.outputs == b.spec.outputs
+    a.model() == b.model()
+        && a.spec.features == b.spec.features
+        && a.spec.outputs == b.spec.outputs
+        && a.spec.nan == b.spec.nan
 }

@@ -1,6 +1,6 @@
 use embergrid_api::resource::{
     Outcome,
-    binding::{BindingFile, BindingSpec, Mode, OnDeadline},
+    binding::{BindingFile, BindingSpec, Mode, Nan, OnDeadline},
     map::MapSpec,
 };
 use embergrid_base::row::{Column, Kind, Schema, schema_file::MapFile};
@@ -115,6 +115,7 @@ pub(super) fn binding(name: &str, column: &str, model: &str) -> BindingFile {
         mode: Mode::Sync,
         deadline_ms: 50,
         on_deadline: OnDeadline::Reject,
+        nan: Nan::Pass,
         features: [].into(),
         outputs: [(column.to_owned(), "p.malignant".to_owned())].into(),
     };
