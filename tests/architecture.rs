@@ -136,7 +136,8 @@ fn module_of(modules: &BTreeMap<String, Module>, layer: &str, name: &str) -> Str
 fn files(folder: &Path, into: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
-        if path.is_dir() {
+        // `src/burn` is a workspace of its own, and may have been built in place.
+        if path.is_dir() && !path.ends_with("target") {
             files(&path, into);
         } else if path.extension().is_some_and(|extension| extension == "rs") {
             into.push(path);

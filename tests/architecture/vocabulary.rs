@@ -35,7 +35,7 @@ fn text_files(directory: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
-        if path.is_dir() {
+        if path.is_dir() && !path.ends_with("target") {
             found.extend(text_files(&path));
         } else if path.extension().is_some_and(|extension| extension == "rs" || extension == "md") {
             found.push(path);

@@ -1,0 +1,204 @@
+//! The layers and activations of neural networks.
+
+use burn::tensor::TensorData;
+use burn_ir::{ActivationOperationIr, AttentionOpIr, EmbeddingOpIr, ModuleOperationIr, ScalarIr, TensorIr};
+
+use super::{Lowered, Lowering, constant, index, no_lowering, scalar, sizes};
+use crate::{
+    graph::Value,
+    onnx::{AttributeProto, Element, float, int, ints},
+};
+
+/// The attributes of a convolution, from the padding before and after each axis.
+fn convolution(
+    stride: &[usize],
+    padding: &[(usize, usize)],
+    dilation: &[usize],
+    groups: usize,
+) -> Vec<AttributeProto> {
+    let before = padding.iter().map(|padding| padding.0);
+    let after = padding.iter().map(|padding| padding.1);
+    let pads: Vec<usize> = before.chain(after).collect();
+    vec![ints("strides", stride), ints("pads", &pads), ints("dilations", dilation), int("group", groups)]
+}
+
+/// The attributes that all pooling operators have. Both ends of an axis get the same padding.
+fn pooling(kernel: &[usize], stride: &[usize], padding: &[usize], ceil_mode: bool) -> Vec<AttributeProto> {
+    vec![
+        ints("kernel_shape", kernel),
+        ints("strides", stride),
+        ints("pads", &padding.repeat(2)),
+        int("ceil_mode", ceil_mode.into()),
+    ]
+}
+
+/// True for each key that comes after its query. The last query is aligned with the last key.
+fn causal_mask(queries: usize, keys: usize) -> Value {
+    let row = |query: usize| (0..keys).map(move |key| key + queries > query + keys);
+    let mask: Vec<bool> = (0..queries).flat_map(row).collect();
+    constant(Element::Bool, &TensorData::new(mask, [queries, keys]))
+}
+
+impl Lowering {
+    pub(super) fn layer(&mut self, operation: &ModuleOperationIr) -> Lowered {
+        use ModuleOperationIr as Layer;
+
+        match operation {
+            Layer::Linear(op) => {
+                let product = self.apply("MatMul", [&op.x, &op.weight], [])?;
+                match &op.bias {
+                    Some(bias) => Ok(self.node("Add", [product, self.value(bias)?])),
+                    None => Ok(product),
+                }
+            }
+            Layer::Embedding(op) => self.embedding(op),
+            Layer::Attention(op) => self.attention(op),
+
+            Layer::BatchNorm(op) => {
+                let inputs = [&op.x, &op.gamma, &op.beta, &op.mean, &op.variance];
+                self.apply("BatchNormalization", inputs, [float("epsilon", op.epsilon.elem())])
+            }
+            Layer::LayerNorm(op) => {
+                let inputs = [&op.input, &op.gamma].into_iter().chain(&op.beta);
+                self.apply("LayerNormalization", inputs, [float("epsilon", op.epsilon.elem())])
+            }
+
+            Layer::Conv1d(op) => {
+                let options = &op.options;
+                let attributes =
+                    convolution(&options.stride, &options.padding, &options.dilation, options.groups);
+                self.apply("Conv", [&op.x, &op.weight].into_iter().chain(&op.bias), attributes)
+            }
+            Layer::Conv2d(op) => {
+                let options = &op.options;
+                let attributes =
+                    convolution(&options.stride, &options.padding, &options.dilation, options.groups);
+                self.apply("Conv", [&op.x, &op.weight].into_iter().chain(&op.bias), attributes)
+            }
+            Layer::ConvTranspose1d(op) => {
+                let options = &op.options;
+                let padding = options.padding.map(|padding| (padding, padding));
+                let mut attributes =
+                    convolution(&options.stride, &padding, &options.dilation, options.groups);
+                attributes.push(ints("output_padding", &options.padding_out));
+                self.apply("ConvTranspose", [&op.x, &op.weight].into_iter().chain(&op.bias), attributes)
+            }
+            Layer::ConvTranspose2d(op) => {
+                let options = &op.options;
+                let padding = options.padding.map(|padding| (padding, padding));
+                let mut attributes =
+                    convolution(&options.stride, &padding, &options.dilation, options.groups);
+                attributes.push(ints("output_padding", &options.padding_out));
+                self.apply("ConvTranspose", [&op.x, &op.weight].into_iter().chain(&op.bias), attributes)
+            }
+
+            Layer::MaxPool1d(op) => {
+                let mut attributes = pooling(&[op.kernel_size], &[op.stride], &[op.padding], op.ceil_mode);
+                attributes.push(ints("dilations", &[op.dilation]));
+                self.apply("MaxPool", [&op.x], attributes)
+            }
+            Layer::MaxPool2d(op) => {
+                let mut attributes = pooling(&op.kernel_size, &op.stride, &op.padding, op.ceil_mode);
+                attributes.push(ints("dilations", &op.dilation));
+                self.apply("MaxPool", [&op.x], attributes)
+            }
+            Layer::AvgPool1d(op) => {
+                let mut attributes = pooling(&[op.kernel_size], &[op.stride], &[op.padding], op.ceil_mode);
+                attributes.push(int("count_include_pad", op.count_include_pad.into()));
+                self.apply("AveragePool", [&op.x], attributes)
+            }
+            Layer::AvgPool2d(op) => {
+                let mut attributes = pooling(&op.kernel_size, &op.stride, &op.padding, op.ceil_mode);
+                attributes.push(int("count_include_pad", op.count_include_pad.into()));
+                self.apply("AveragePool", [&op.x], attributes)
+            }
+            Layer::AdaptiveAvgPool1d(op) => self.adaptive_average(&op.x, &[op.output_size]),
+            Layer::AdaptiveAvgPool2d(op) => self.adaptive_average(&op.x, &op.output_size),
+            _ => no_lowering(),
+        }
+    }
+
+    pub(super) fn activation(&mut self, operation: &ActivationOperationIr) -> Lowered {
+        use ActivationOperationIr as Activation;
+
+        match operation {
+            Activation::Relu(op) => self.unary("Relu", op),
+            Activation::Gelu(op) => self.unary("Gelu", op),
+            Activation::Sigmoid(op) => self.unary("Sigmoid", op),
+            Activation::PRelu(op) => self.binary("PRelu", op),
+            Activation::LeakyRelu(op) => self.apply("LeakyRelu", [&op.lhs], [float("alpha", op.rhs.elem())]),
+            Activation::HardSigmoid(op) => {
+                let attributes = [float("alpha", op.alpha.elem()), float("beta", op.beta.elem())];
+                self.apply("HardSigmoid", [&op.tensor], attributes)
+            }
+            Activation::LogSigmoid(op) => {
+                let negated = self.unary("Neg", op)?;
+                let softplus = self.node("Softplus", [negated]);
+                Ok(self.node("Neg", [softplus]))
+            }
+            Activation::Softmax(op) => self.apply("Softmax", [&op.input], [int("axis", op.axis)]),
+            Activation::Softmin(op) => {
+                let negated = self.apply("Neg", [&op.input], [])?;
+                Ok(self.node_with("Softmax", [negated], [int("axis", op.axis)]))
+            }
+            Activation::LogSoftmax(op) => self.apply("LogSoftmax", [&op.input], [int("axis", op.axis)]),
+            _ => no_lowering(),
+        }
+    }
+
+    /// ONNX counts a negative index from the end, which would score an id of -1 as the last one. Such an
+    /// index is moved past the end, where it is an error.
+    fn embedding(&mut self, op: &EmbeddingOpIr) -> Lowered {
+        let indices = self.value(&op.indices)?;
+        let is_negative = self.node("Less", [indices.clone(), index(0)]);
+        let checked = self.node("Where", [is_negative, index(op.weights.shape[0]), indices]);
+        Ok(self.node("Gather", [self.value(&op.weights)?, checked]))
+    }
+
+    /// Follows `attention_fallback` of burn-backend. The tensors are `[rows, heads, tokens, width]`.
+    fn attention(&mut self, op: &AttentionOpIr) -> Lowered {
+        let number = |value: f32| scalar(ScalarIr::Float(value.into()), &op.query);
+        let scale = op.options.scale.map_or(1.0 / (op.query.shape[3] as f32).sqrt(), ScalarIr::elem);
+
+        let keys = self.apply("Transpose", [&op.key], [ints("perm", &[0, 1, 3, 2])])?;
+        let products = self.node("MatMul", [self.value(&op.query)?, keys]);
+        let mut scores = self.node("Mul", [products, number(scale)?]);
+        if let Some(cap) = op.options.softcap {
+            let scaled = self.node("Div", [scores, number(cap.elem())?]);
+            let bounded = self.node("Tanh", [scaled]);
+            scores = self.node("Mul", [bounded, number(cap.elem())?]);
+        }
+
+        if let Some(mask) = &op.mask {
+            scores = self.node("Where", [self.value(mask)?, number(f32::NEG_INFINITY)?, scores]);
+        }
+        if op.options.is_causal {
+            let mask = causal_mask(op.query.shape[2], op.key.shape[2]);
+            scores = self.node("Where", [mask, number(f32::NEG_INFINITY)?, scores]);
+        }
+        if let Some(bias) = &op.attn_bias {
+            scores = self.node("Add", [scores, self.value(bias)?]);
+        }
+
+        // A query whose keys are all masked gets zeros, where `Softmax` would give NaN.
+        let highest = self.node("ReduceMax", [scores.clone(), sizes(&[3])]);
+        let highest = self.node("Max", [highest, number(f32::MIN)?]);
+        let shifted = self.node("Sub", [scores, highest]);
+        let powers = self.node("Exp", [shifted]);
+        let sum = self.node("ReduceSum", [powers.clone(), sizes(&[3])]);
+        let sum = self.node("Max", [sum, number(f32::MIN_POSITIVE)?]);
+        let weights = self.node("Div", [powers, sum]);
+        Ok(self.node("MatMul", [weights, self.value(&op.value)?]))
+    }
+
+    fn adaptive_average(&mut self, input: &TensorIr, output_size: &[usize]) -> Lowered {
+        let mut kernel = Vec::new();
+        for (&from, &to) in input.shape.iter().skip(2).zip(output_size) {
+            if to == 0 || !from.is_multiple_of(to) {
+                return Err(format!("its output size {to} must divide the input size {from}"));
+            }
+            kernel.push(from / to);
+        }
+        self.apply("AveragePool", [input], [ints("kernel_shape", &kernel), ints("strides", &kernel)])
+    }
+}

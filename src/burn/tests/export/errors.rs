@@ -1,0 +1,67 @@
+//! Functions that cannot be exported.
+
+use burn::{nn::Relu, prelude::*, tensor::Distribution};
+use embergrid_burn::{Export, Tensors};
+
+use crate::random;
+
+fn export() -> Export {
+    Export::new("refused", 1).input("x", ["a", "b", "c"]).output("y")
+}
+
+/// Checks that the export of a function of a tensor `[rows, 3]` fails, with `expected` in its message.
+#[track_caller]
+fn refused<O: Tensors>(export: Export, expected: &str, forward: impl Fn(Tensor<2>) -> O) {
+    let sample = random([4, 3], &Device::flex());
+    let error = export.record(&Relu::new(), sample, |_, x| forward(x)).unwrap_err().to_string();
+    assert!(error.contains(expected), "{error}");
+}
+
+#[test]
+fn an_operation_without_a_lowering_is_named() {
+    refused(export(), "`Sort` cannot be exported", |x| x.sort(1));
+    refused(export(), "`Random` cannot be exported", |x| x.random_like(Distribution::Default) + x);
+}
+
+#[test]
+fn control_flow_that_depends_on_the_data_is_named() {
+    refused(export(), "reads the values of the result of `Sum`", |x| {
+        if x.clone().sum().into_scalar::<f32>() > 100.0 { x * 2.0 } else { x }
+    });
+    refused(export(), "reads the values of an input", |x| Tensor::<2>::from_data(x.to_data(), &x.device()));
+}
+
+#[test]
+fn a_graph_that_changes_with_the_number_of_rows_is_refused() {
+    refused(export(), "`DivScalar` changes with the number of rows", |x| x.clone() / x.dims()[0] as f32);
+    refused(export(), "changes with the number of rows", |x| Tensor::cat(x.iter_dim(0).collect(), 0));
+    refused(export(), "changes with the number of rows", |x| if x.dims()[0] > 100 { x.exp() } else { x });
+}
+
+#[test]
+fn rows_that_mix_are_refused() {
+    refused(export(), "must not depend on other rows", |x| x.clone() - x.mean_dim(0));
+    refused(export(), "must not depend on other rows", |x| if x.dims()[0] == 1 { x.exp() } else { x });
+    refused(export(), "first dimension must be that of the rows", |x| x.transpose());
+    refused(export(), "Only the first dimension may depend", |x| x.clone().matmul(x.transpose()));
+}
+
+#[test]
+fn a_panic_is_an_error() {
+    refused(export(), "on 1 of the sample's rows", |x| if x.dims()[0] == 1 { x.reshape([4, 3]) } else { x });
+    refused(export(), "It must accept any number of rows", |x| x.reshape([4, 3]));
+}
+
+#[test]
+fn the_names_must_fit_the_tensors() {
+    let named = || Export::new("refused", 1);
+    refused(named().output("y"), "call `input` once for each", |x| x);
+    refused(export(), "call `output` once for each", |x| (x.clone(), x.exp()));
+    refused(export().output("x"), "a name of its own", |x| (x.clone(), x.exp()));
+    refused(named().input("x", ["a", "b"]).output("y"), "3 values in a row, and 2 features", |x| x);
+    refused(
+        named().input("x", ["v"]).output_with_labels("y", 0..2),
+        "3 values in a row, and 2 labels",
+        |x| x,
+    );
+}
