@@ -18,7 +18,9 @@ from workspace import Workspace
 FEAST_GUIDE = ROOT / "src/docs/guides/feast.md"
 #: tests/networks runs these, because they need PyTorch or TensorFlow.
 NETWORK_GUIDES = [ROOT / f"src/docs/guides/{name}.md" for name in ("texts", "images", "sensors")]
-GUIDES = sorted({*ROOT.glob("src/docs/guides/*.md")} - {FEAST_GUIDE, *NETWORK_GUIDES})
+#: src/burn/tests runs this one, because it builds burn.
+BURN_GUIDE = ROOT / "src/docs/guides/burn.md"
+GUIDES = sorted({*ROOT.glob("src/docs/guides/*.md")} - {FEAST_GUIDE, BURN_GUIDE, *NETWORK_GUIDES})
 PAGES = [ROOT / "README.md", *sorted(ROOT.glob("src/docs/start/*.md")), *GUIDES]
 #: The pages that a new user reads first.
 SMOKE_PAGES = ["README", "first-row", "first-score", "tutorial", "rolling-features"]
@@ -74,5 +76,5 @@ def test_only_volatile_differences_are_ignored():
 
 
 def test_the_guides_of_long_steps_are_well_formed():
-    for path in FEAST_GUIDE, *NETWORK_GUIDES:
+    for path in FEAST_GUIDE, BURN_GUIDE, *NETWORK_GUIDES:
         assert read_steps(path.read_text())
