@@ -1,12 +1,15 @@
 //! Content-addressed storage for model files.
 //!
 //! The catalog (the cluster's replicated metadata) names a model file only by its digest and size. Each node
-//! keeps the content here: as `models/DIGEST` in its data directory, or in memory if it has none. Every read
-//! from disk verifies the digest, and all I/O runs on blocking threads.
+//! keeps the content here, as `models/DIGEST` in its data directory. A node without one uses unnamed
+//! temporary files, because a file in memory would double the memory of a loaded model. Every read of a whole
+//! file verifies the digest, and all I/O runs on blocking threads.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs, io,
+    env::temp_dir,
+    fs::{self, File},
+    io::{self, Read, Seek, SeekFrom, Write},
     path::{Path, PathBuf},
     sync::{Arc, Mutex, PoisonError},
 };
@@ -22,20 +25,70 @@ use super::{
 };
 
 const MODELS: &str = "models";
+/// Without a data directory, smaller blobs stay in memory, so that they take no file descriptor.
+const MIN_FILE_BYTES: usize = 1 << 20;
 
-/// Model files by digest, in the data directory or in memory. Cheap to clone.
+/// Model files by digest, in the data directory or for the life of the process. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Blobs(Arc<Store>);
 
 #[derive(Debug)]
 enum Store {
     Directory(PathBuf),
-    Memory(Mutex<BTreeMap<Digest, Bytes>>),
+    Transient(Mutex<BTreeMap<Digest, Transient>>),
+}
+
+/// A blob of a node that has no data directory.
+#[derive(Debug)]
+enum Transient {
+    Memory(Bytes),
+    /// A temporary file without a name, which the system deletes when it is closed.
+    File(File),
+}
+
+impl Transient {
+    fn new(bytes: Bytes) -> Transient {
+        if bytes.len() < MIN_FILE_BYTES {
+            return Transient::Memory(bytes);
+        }
+
+        match tempfile::tempfile().and_then(|mut file| file.write_all(&bytes).map(|()| file)) {
+            Ok(file) => Transient::File(file),
+            Err(error) => {
+                tracing::warn!(
+                    %error,
+                    "a model file stays in memory, because the temporary directory cannot take it: set \
+                     TMPDIR, or give the node a data directory"
+                );
+                Transient::Memory(bytes)
+            }
+        }
+    }
+
+    fn part(&mut self, offset: u64, len: u64) -> Result<Part> {
+        match self {
+            Transient::Memory(bytes) => {
+                let total = bytes.len() as u64;
+                let range = offset.min(total) as usize..offset.saturating_add(len).min(total) as usize;
+                Ok(Part { total, bytes: bytes.slice(range) })
+            }
+            Transient::File(file) => {
+                read_part(file, offset, len).map_err(|error| failed(&temp_dir(), &error))
+            }
+        }
+    }
+}
+
+/// A range of a blob.
+pub(super) struct Part {
+    /// The size of the whole blob.
+    pub(super) total: u64,
+    pub(super) bytes: Bytes,
 }
 
 impl Blobs {
-    pub(super) fn in_memory() -> Self {
-        Blobs(Arc::new(Store::Memory(Mutex::default())))
+    pub(super) fn transient() -> Self {
+        Blobs(Arc::new(Store::Transient(Mutex::default())))
     }
 
     pub(super) fn in_dir(dir: &Path) -> Result<Self> {
@@ -49,8 +102,9 @@ impl Blobs {
         Box::pin(self.blocking(move |store| {
             let digest = Digest::of(&bytes);
             match store {
-                Store::Memory(blobs) => {
-                    blobs.lock().unwrap_or_else(PoisonError::into_inner).insert(digest, bytes);
+                Store::Transient(blobs) => {
+                    let blob = Transient::new(bytes);
+                    blobs.lock().unwrap_or_else(PoisonError::into_inner).insert(digest, blob);
                 }
                 Store::Directory(dir) => {
                     let name = digest.to_string();
@@ -67,17 +121,35 @@ impl Blobs {
     /// Reads the blob with this digest; `None` if this node does not have it.
     pub fn read(&self, digest: Digest) -> BoxFuture<'_, Result<Option<Bytes>>> {
         Box::pin(self.blocking(move |store| match store {
-            Store::Memory(blobs) => {
-                Ok(blobs.lock().unwrap_or_else(PoisonError::into_inner).get(&digest).cloned())
+            Store::Transient(blobs) => {
+                let Some(whole) = transient_part(blobs, digest, 0, u64::MAX)? else { return Ok(None) };
+                verified(whole.bytes, digest, &temp_dir()).map(Some)
             }
             Store::Directory(dir) => read_file(&dir.join(digest.to_string()), digest),
         }))
     }
 
+    /// Reads up to `len` bytes of a blob, from `offset` on; `None` if this node does not have it. Whoever
+    /// joins the parts must verify the digest.
+    pub(super) async fn read_part(&self, digest: Digest, offset: u64, len: u64) -> Result<Option<Part>> {
+        self.blocking(move |store| match store {
+            Store::Transient(blobs) => transient_part(blobs, digest, offset, len),
+            Store::Directory(dir) => {
+                let path = dir.join(digest.to_string());
+                match File::open(&path).and_then(|mut file| read_part(&mut file, offset, len)) {
+                    Ok(part) => Ok(Some(part)),
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+                    Err(error) => Err(failed(&path, &error)),
+                }
+            }
+        })
+        .await
+    }
+
     /// Removes the blob with this digest, if it exists.
     pub fn remove(&self, digest: Digest) -> BoxFuture<'_, Result<()>> {
         Box::pin(self.blocking(move |store| match store {
-            Store::Memory(blobs) => {
+            Store::Transient(blobs) => {
                 blobs.lock().unwrap_or_else(PoisonError::into_inner).remove(&digest);
                 Ok(())
             }
@@ -91,7 +163,7 @@ impl Blobs {
     /// Removes all blobs except `wanted`, and temporary files left by a crash.
     pub(super) async fn keep(&self, wanted: BTreeSet<Digest>) -> Result<()> {
         self.blocking(move |store| match store {
-            Store::Memory(blobs) => {
+            Store::Transient(blobs) => {
                 let mut blobs = blobs.lock().unwrap_or_else(PoisonError::into_inner);
                 blobs.retain(|digest, _| wanted.contains(digest));
                 Ok(())
@@ -113,6 +185,26 @@ impl Blobs {
     }
 }
 
+/// Reads a range of a transient blob. The lock also guards the position of its file.
+fn transient_part(
+    blobs: &Mutex<BTreeMap<Digest, Transient>>,
+    digest: Digest,
+    offset: u64,
+    len: u64,
+) -> Result<Option<Part>> {
+    let mut blobs = blobs.lock().unwrap_or_else(PoisonError::into_inner);
+    blobs.get_mut(&digest).map(|blob| blob.part(offset, len)).transpose()
+}
+
+fn read_part(file: &mut File, offset: u64, len: u64) -> io::Result<Part> {
+    let total = file.metadata()?.len();
+    let start = offset.min(total);
+    let mut bytes = vec![0; len.min(total - start) as usize];
+    file.seek(SeekFrom::Start(start))?;
+    file.read_exact(&mut bytes)?;
+    Ok(Part { total, bytes: bytes.into() })
+}
+
 /// Reads a file and verifies its digest; `None` if the file does not exist.
 fn read_file(path: &Path, digest: Digest) -> Result<Option<Bytes>> {
     let bytes = match fs::read(path) {
@@ -120,12 +212,16 @@ fn read_file(path: &Path, digest: Digest) -> Result<Option<Bytes>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(failed(path, &error)),
     };
+    verified(bytes.into(), digest, path).map(Some)
+}
 
+/// Checks the digest of the content that was read from `path`.
+fn verified(bytes: Bytes, digest: Digest, path: &Path) -> Result<Bytes> {
     if Digest::of(&bytes) != digest {
         return Err(Error::internal(format!("the model file `{}` is damaged", path.display()))
             .hint("deploy the model again"));
     }
-    Ok(Some(bytes.into()))
+    Ok(bytes)
 }
 
 /// Removes the temporary files in `dir`, and the blobs that are not `wanted`. Any other file stays.
@@ -157,8 +253,30 @@ mod tests {
     use super::*;
 
     #[tokio::test]
+    async fn a_large_file_does_not_stay_in_memory_and_is_read_whole_or_in_parts() {
+        let dir = tempfile::tempdir().unwrap();
+        for blobs in [Blobs::transient(), Blobs::in_dir(dir.path()).unwrap()] {
+            for len in [100, MIN_FILE_BYTES] {
+                let bytes: Bytes = (0..len).map(|at| (at % 251) as u8).collect();
+                let digest = blobs.put(bytes.clone()).await.unwrap();
+                assert!(len < MIN_FILE_BYTES || bytes.is_unique(), "the store holds the bytes");
+                assert_eq!(blobs.read(digest).await, Ok(Some(bytes.clone())));
+
+                let total = len as u64;
+                for (offset, range) in [(3, 3..13), (total - 4, len - 4..len), (u64::MAX, 0..0)] {
+                    let part = blobs.read_part(digest, offset, 10).await.unwrap().unwrap();
+                    assert_eq!((part.total, part.bytes), (total, bytes.slice(range)));
+                }
+
+                blobs.remove(digest).await.unwrap();
+                assert!(blobs.read_part(digest, 0, 10).await.unwrap().is_none());
+            }
+        }
+    }
+
+    #[tokio::test]
     async fn a_panic_is_not_reported_as_a_shutdown() {
-        let error = Blobs::in_memory().blocking::<()>(|_| panic!("on purpose")).await.unwrap_err();
+        let error = Blobs::transient().blocking::<()>(|_| panic!("on purpose")).await.unwrap_err();
         assert_eq!(error.class, Class::Internal, "{error}");
     }
 }

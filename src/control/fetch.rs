@@ -43,11 +43,8 @@ impl Call for Fetch {
 pub(super) fn answer(group: &Arc<Group>, net: &Net) {
     group.answer(net, async |group, from, Fetch { digest, offset }| {
         group.belongs(from)?;
-        let Some(bytes) = group.blobs.read(digest).await? else { return Ok(None) };
-
-        let start = usize::try_from(offset).unwrap_or(usize::MAX).min(bytes.len());
-        let end = start.saturating_add(PART_BYTES as usize).min(bytes.len());
-        Ok(Some(Part { bytes: bytes.len() as u64, part: Raw(bytes.slice(start..end)) }))
+        let part = group.blobs.read_part(digest, offset, PART_BYTES).await?;
+        Ok(part.map(|part| Part { bytes: part.total, part: Raw(part.bytes) }))
     });
 }
 

@@ -59,7 +59,7 @@ impl Opened {
         let opened = tokio::task::spawn_blocking(move || {
             let (dir, blobs) = match data_dir {
                 Some(path) => (Some(Arc::new(DataDir::open(&path)?)), Blobs::in_dir(&path)?),
-                None => (None, Blobs::in_memory()),
+                None => (None, Blobs::transient()),
             };
             let node = dir.as_deref().map_or_else(|| NodeId(random()), DataDir::node);
             Ok(Disk::open(dir).and_then(|disk| Opened::read(node, disk, blobs)))

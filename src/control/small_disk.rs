@@ -61,6 +61,6 @@ impl StorageBackend for Small {
 pub fn opened_on_small_disk(node: NodeId) -> (Opened, Arc<AtomicBool>) {
     let is_full = Arc::new(AtomicBool::new(false));
     let small = Small { disk: InMemoryBackend::new(), is_full: Arc::clone(&is_full) };
-    let opened = Disk::on(small).and_then(|disk| Opened::read(node, disk, Blobs::in_memory()));
+    let opened = Disk::on(small).and_then(|disk| Opened::read(node, disk, Blobs::transient()));
     (opened.expect("an empty database in memory opens"), is_full)
 }

@@ -306,7 +306,7 @@ impl Storage {
     /// Opens the storage on a disk, as a starting node does.
     pub(super) async fn open(sim_disk: &SimDisk) -> Result<Self, Fault> {
         let backend = sim_disk.clone();
-        let opened = spawn_blocking(move || Opened::read(ME, Disk::on(backend)?, Blobs::in_memory()));
+        let opened = spawn_blocking(move || Opened::read(ME, Disk::on(backend)?, Blobs::transient()));
         let Opened { disk, machine, .. } = opened.await.unwrap_or_else(|ended| Err(Fault::of(ended)))?;
         let mut log = Log::new(Arc::clone(&disk));
         // openraft calls this first. Later reads report any corruption again.
