@@ -66,6 +66,9 @@ pub use tensor::{DType, Data, Tensor, TensorView};
 
 /// The size of an operator, beside its weights.
 const OPERATOR_BYTES: usize = 256;
+/// The assumed memory for the part of a file that is not tensors, as a multiple of its size. Kernels keep
+/// their attributes, such as coefficients and categories, without charging the budget.
+const ATTRIBUTE_COPIES: usize = 2;
 
 /// A loaded model: immutable, shared between threads.
 pub struct Model {
@@ -99,6 +102,7 @@ impl Model {
         let mut summary = decoded.summary(bytes.len());
         let mut graph = decoded.graph;
 
+        let attribute_bytes = bytes.len().saturating_sub(graph.bytes());
         budget::settle(graph.bytes());
         passes::run(&mut graph, options)?;
         summary.steps = graph.operators().into_iter().map(|op| op.name.clone()).collect();
@@ -109,20 +113,28 @@ impl Model {
         // The plan and the columnar program share their packed weights.
         let cache = operators::WeightCache::default();
         let plan = plan::build(&graph, options, &cache)?;
-        let kernel_bytes = budget::alive().saturating_sub(weight_bytes);
         let is_attempted = options.columnar && backend == Backend::Native;
         let columnar = is_attempted.then(|| columnar::compile(&graph, &plan, options, &cache)).transpose()?;
 
         // Last, so that it takes only what is left of the budget.
         let margins = shapley::margins(&graph, options);
         let (inputs, outputs) = ports(&graph);
+        let mut built_bytes = budget::alive().saturating_sub(weight_bytes);
+        if let Some(Ok(program)) = &columnar {
+            built_bytes += program.bytes;
+        }
         let examples = processing::examples(&graph, options);
+
+        // Weights that the kernels have packed, or moved to a device, are freed with the cache and the graph.
+        let operator_bytes = OPERATOR_BYTES * graph.operators().len();
+        drop(cache);
+        let held_bytes = graph.release() + built_bytes;
 
         Ok(Model {
             inputs,
             outputs,
             summary,
-            size: weight_bytes.max(kernel_bytes).max(bytes.len()) + OPERATOR_BYTES * graph.operators().len(),
+            size: held_bytes.max(ATTRIBUTE_COPIES * attribute_bytes) + operator_bytes,
             limits: options.limits,
             backend,
             plan,
@@ -185,11 +197,8 @@ impl Model {
         }
     }
 
-    /// The size of its weights and operators in bytes. Constants that loading has computed can make it far
-    /// larger than its file.
-    ///
-    /// If its kernels hold more than that, such as packed weights or a tokenizer, it is their size. So a
-    /// model takes up to twice this.
+    /// The memory that it holds, in bytes: its weights in the form in which it keeps them, and its operators.
+    /// A tokenizer, or constants that loading has computed, can make it far larger than its file.
     pub fn size(&self) -> usize {
         self.size
     }

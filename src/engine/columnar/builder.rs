@@ -172,6 +172,8 @@ impl Builder {
             cost,
             min_rows: min_rows.max(1),
             limits,
+            // Lowering has a budget of its own.
+            bytes: budget::alive(),
         })
     }
 }

@@ -52,6 +52,8 @@ pub(crate) struct Program {
     /// Smaller batches are left to the plan.
     min_rows: usize,
     limits: Limits,
+    /// An upper bound on its memory, apart from the weights that it shares with the plan.
+    pub(crate) bytes: usize,
 }
 
 /// Upper bounds for one row.

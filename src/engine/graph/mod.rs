@@ -19,7 +19,7 @@ mod types;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
-    sync::Arc,
+    sync::{Arc, Weak},
 };
 
 pub(super) use body::Body;
@@ -237,22 +237,31 @@ impl Graph {
 
     /// The total number of elements of all constants, including those of subgraphs.
     pub(super) fn parameters(&self) -> u64 {
-        self.sum_constants(|tensor| tensor.data.len(), &mut BTreeSet::new()) as u64
+        self.constants().iter().map(|tensor| tensor.data.len() as u64).sum()
     }
 
     /// The total size of all constants in bytes, including those of subgraphs.
     pub(super) fn bytes(&self) -> usize {
-        self.sum_constants(|tensor| tensor.view().bytes(), &mut BTreeSet::new())
+        self.constants().iter().map(|tensor| tensor.view().bytes()).sum()
     }
 
-    /// Sums `size` over the constants of this graph and its subgraphs. `seen` ensures that a constant that
-    /// several graphs share is counted once.
-    fn sum_constants(&self, size: fn(&Tensor) -> usize, seen: &mut BTreeSet<*const Tensor>) -> usize {
-        let constants = self.values.iter().filter_map(|value| value.constant.as_ref());
-        let new = constants.filter(|tensor| seen.insert(Arc::as_ptr(tensor)));
-        let own: usize = new.map(|tensor| size(tensor)).sum();
+    /// Drops the graph. Returns the size in bytes of those constants that live on, because something else
+    /// holds them.
+    pub(super) fn release(self) -> usize {
+        let constants: Vec<_> = self.constants().into_iter().map(Arc::downgrade).collect();
+        drop(self);
+        constants.iter().filter_map(Weak::upgrade).map(|tensor| tensor.view().bytes()).sum()
+    }
 
-        let bodies = self.nodes.iter().flat_map(Node::bodies);
-        own + bodies.map(|body| body.graph.sum_constants(size, seen)).sum::<usize>()
+    /// The constants of this graph and its subgraphs. One that several graphs share is listed once.
+    fn constants(&self) -> Vec<&Arc<Tensor>> {
+        let mut constants: Vec<_> = self.values.iter().filter_map(|value| value.constant.as_ref()).collect();
+        for body in self.nodes.iter().flat_map(Node::bodies) {
+            constants.extend(body.graph.constants());
+        }
+
+        let mut seen = BTreeSet::new();
+        constants.retain(|tensor| seen.insert(Arc::as_ptr(tensor)));
+        constants
     }
 }

@@ -74,7 +74,8 @@ pub(super) fn compile(operator: &Operator, spec: &Spec<'_>) -> Result<Kernel, Re
 /// Wraps a kernel so that its `f16` inputs are converted to `f32` if `widens` is set, and the outputs flagged
 /// in `rounded` are converted to `f16`.
 fn with_conversions(kernel: Kernel, widens: bool, rounded: Vec<bool>) -> Kernel {
-    Kernel::whole(move |mut inputs| {
+    let packed = kernel.packed().to_vec();
+    let wrapped = Kernel::whole(move |mut inputs| {
         for input in inputs.iter_mut().flatten().filter(|input| widens && input.dtype() == DType::F16) {
             *input = widen(input)?;
         }
@@ -82,7 +83,8 @@ fn with_conversions(kernel: Kernel, widens: bool, rounded: Vec<bool>) -> Kernel 
         let outputs = evaluate(&kernel, &inputs)?;
         let round = |(output, rounded)| if rounded { convert(output, DType::F16) } else { Ok(output) };
         outputs.into_iter().zip(rounded.iter().copied()).map(round).collect()
-    })
+    });
+    wrapped.with_packed(&packed)
 }
 
 #[cfg(test)]

@@ -5,8 +5,6 @@
 //! packs its weights once, at load, while MatMul packs at each call. Before they compute, all of them charge
 //! the run's budget, which limits its memory and its work (in units of about a nanosecond).
 
-use std::sync::OnceLock;
-
 use super::{
     Loops, Panels, Refusal, Spec,
     activation::Activation,
@@ -167,7 +165,7 @@ pub(super) fn matmul(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         return Ok(Kernel::host(move |args| by_panels(args, limit)));
     }
 
-    on_burn::always(spec, move |operands| {
+    let kernel = on_burn::always(spec, move |operands| {
         let factors = Factors::new(&operands.args.shape(0)?, &operands.args.shape(1)?)?;
         let shape = factors.product();
         let count = elements(&shape, limit)?;
@@ -176,7 +174,8 @@ pub(super) fn matmul(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
             return Ok(Tensor { shape, data: zeros(count, operands.args.dtype(0)?) }.into());
         }
         Ok(multiply(&operands.get(0)?, &operands.get(1)?)?.into())
-    })
+    })?;
+    Ok(kernel.with_weights(&[0, 1]))
 }
 
 /// MatMul of `f32` tensors, which packs each right matrix as if it were the weights of a layer.
@@ -206,22 +205,18 @@ struct Gemm {
     beta: f64,
     /// The attributes `transA` and `transB`.
     transposes: [bool; 2],
-    /// A constant `B` is transposed once, if there is memory to keep it.
-    transposed_b: Option<OnceLock<DeviceTensor>>,
     limit: usize,
 }
 
 pub(super) fn gemm(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let transposes = [spec.flag("transA", false)?, spec.flag("transB", false)?];
-    let is_kept = transposes[1] && spec.constant(1).is_some_and(|b| budget::hold(b.view().bytes()).is_ok());
     let gemm = Gemm {
         alpha: spec.float("alpha", 1.0)?.into(),
         beta: spec.float("beta", 1.0)?.into(),
         transposes,
-        transposed_b: is_kept.then(OnceLock::new),
         limit: spec.limits().elements,
     };
-    on_burn::always(spec, move |operands| gemm.call(operands))
+    Ok(on_burn::always(spec, move |operands| gemm.call(operands))?.with_weights(&[0, 1]))
 }
 
 impl Gemm {
@@ -265,16 +260,7 @@ impl Gemm {
 
     /// `A` or `B`, transposed if the node says so.
     fn factor(&self, operands: &mut Operands<'_, '_, '_>, index: usize) -> Result<DeviceTensor, Fault> {
-        let cache = if index == 1 { self.transposed_b.as_ref() } else { None };
-        if let Some(cached) = cache.and_then(OnceLock::get) {
-            return Ok(cached.clone());
-        }
-
-        let factor = operands.get(index)?.permute(if self.transposes[index] { &[1, 0] } else { &[0, 1] })?;
-        match cache {
-            Some(cache) => Ok(cache.get_or_init(|| factor.clone()).clone()),
-            None => Ok(factor),
-        }
+        operands.get(index)?.permute(if self.transposes[index] { &[1, 0] } else { &[0, 1] })
     }
 }
 
@@ -311,18 +297,19 @@ pub(super) fn dense(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let layer = Dense { inner, columns, wide: spec.flag("wide", false)?, limit: spec.limits().elements };
 
     if let Some(panels) = dense_panels(spec) {
-        return Ok(Kernel::host(move |args| {
+        let kernel = Kernel::host(move |args| {
             let (shape, count) = layer.output(args.view(0)?.shape())?;
             let mut out = vec![0.0; count];
             panels.multiply(args.elements(0)?, &mut out);
             activation.apply(&mut out);
             Ok(Tensor::f32(shape, out))
-        }));
+        });
+        return Ok(kernel.with_packed(&[1, 2]));
     }
 
     if let Some(panels) = double_panels(spec, columns) {
         let activation = Loops::named(name);
-        return Ok(Kernel::host(move |args| {
+        let kernel = Kernel::host(move |args| {
             let (shape, count) = layer.output(args.view(0)?.shape())?;
             let mut out = vec![0.0; count];
             panels.multiply(args.elements(0)?, &mut out);
@@ -330,7 +317,8 @@ pub(super) fn dense(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
                 in_place(&function.f64, &mut out);
             }
             Ok(Tensor::new(shape, Data::F64(out)))
-        }));
+        });
+        return Ok(kernel.with_packed(&[1, 2]));
     }
 
     // The budget has no memory for packed weights, so fall back on burn.

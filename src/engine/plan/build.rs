@@ -9,7 +9,7 @@ use std::{collections::HashMap, sync::Arc};
 
 use super::{
     super::{
-        Error, Options, Tensor,
+        Backend, Error, Options, Tensor,
         graph::{Graph, ValueId},
         operators::{Refusal, Spec, WeightCache, compile},
     },
@@ -70,9 +70,17 @@ pub(crate) fn routine(graph: &Graph, options: &Options, cache: &WeightCache) -> 
         })?;
 
         let place = node.place();
+        // The plan does not keep the constants of which the kernel has a packed copy.
+        let mut inputs = node.inputs.clone();
+        for &packed in kernel.packed() {
+            if let Some(input) = inputs.get_mut(packed) {
+                *input = None;
+            }
+        }
+
         // The sources come first, so that an output can reuse the slot of an input that is read for the last
         // time.
-        let sources = builder.sources(node.inputs.as_slice());
+        let sources = builder.sources(&inputs);
         let mut targets: Vec<_> = node.outputs.iter().map(|output| builder.target(*output)).collect();
         // The kernel may omit trailing outputs that are unused.
         targets.truncate(targets.iter().rposition(Option::is_some).map_or(0, |last| last + 1));
@@ -81,28 +89,55 @@ pub(crate) fn routine(graph: &Graph, options: &Options, cache: &WeightCache) -> 
 
     let outputs = builder.outputs();
     Ok(Routine {
-        constants: constants(builder.constants, &steps),
+        constants: constants(builder.constants, &steps, &outputs, options),
         steps,
         slots: builder.slots as usize,
         outputs,
     })
 }
 
-/// Wraps the constants, and reserves memory for a device copy of those that a kernel on burn, the tensor
-/// library, reads.
-fn constants(tensors: Vec<Arc<Tensor>>, steps: &[Step]) -> Vec<Constant> {
-    let mut is_for_burn = vec![false; tensors.len()];
-    for source in steps.iter().filter(|step| step.kernel.is_on_burn()).flat_map(|step| &step.sources) {
-        if let ArgumentLocation::Constant(index) = source {
-            is_for_burn[*index as usize] = true;
+/// The places in which a constant is read.
+#[derive(Clone, Copy, Default)]
+struct Reads {
+    /// Whether a kernel on burn, the tensor library, has it as an argument.
+    by_burn: bool,
+    /// Whether anything may read its elements in host memory.
+    on_host: bool,
+}
+
+/// Decides where each constant is kept.
+fn constants(
+    tensors: Vec<Arc<Tensor>>,
+    steps: &[Step],
+    outputs: &[ArgumentLocation],
+    options: &Options,
+) -> Vec<Constant> {
+    let mut reads = vec![Reads::default(); tensors.len()];
+    for step in steps {
+        for (input, source) in step.sources.iter().enumerate() {
+            if let ArgumentLocation::Constant(index) = source {
+                let reads = &mut reads[*index as usize];
+                reads.by_burn |= step.kernel.is_on_burn();
+                reads.on_host |= !step.kernel.weights().contains(&input);
+            }
+        }
+    }
+    for output in outputs {
+        if let ArgumentLocation::Constant(index) = output {
+            reads[*index as usize].on_host = true;
         }
     }
 
-    tensors
-        .into_iter()
-        .zip(is_for_burn)
-        .map(|(tensor, is_for_burn)| Constant::new(tensor, is_for_burn))
-        .collect()
+    let constant = |(tensor, reads): (Arc<Tensor>, Reads)| {
+        if !reads.by_burn {
+            Constant::Host(tensor)
+        } else if !reads.on_host && options.backend == Some(Backend::Ndarray) {
+            Constant::moved(tensor)
+        } else {
+            Constant::copied(tensor)
+        }
+    };
+    tensors.into_iter().zip(reads).map(constant).collect()
 }
 
 impl Builder<'_> {

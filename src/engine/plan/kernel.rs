@@ -8,18 +8,14 @@
 //! library burn, whose tensors live on a device. [`Kernel::call`] moves arguments to the host where needed,
 //! and charges the call to the run's [`budget`] of memory and work.
 
-use std::{
-    cell::Cell,
-    ops::Range,
-    sync::{Arc, OnceLock},
-};
+use std::{cell::Cell, ops::Range, sync::Arc};
 
 use smallvec::{SmallVec, smallvec};
 
-use super::{Operands, Output, Reason, Slot};
+use super::{Constant, Operands, Output, Reason, Slot, evaluate};
 use crate::{
     DType, Error, Tensor, TensorView, budget,
-    device::{Device, DeviceTensor, Fault},
+    device::{Device, Fault},
     tensor::Element,
 };
 
@@ -41,6 +37,10 @@ pub(crate) struct Kernel {
     is_on_burn: bool,
     /// For a kernel that outputs strings: the length in bytes of the longest string that it holds itself.
     texts: Option<usize>,
+    /// The constant inputs that the kernel has copied into a layout of its own, and never reads.
+    packed: Vec<usize>,
+    /// The inputs of a kernel on burn that are often large constants, and that it reads on the device only.
+    weights: &'static [usize],
     call: Box<Call>,
 }
 
@@ -87,7 +87,7 @@ impl Kernel {
             match (outputs, &fallback) {
                 (Err(Fault::Unsupported(what)), Some(native)) => {
                     tracing::debug!("running a native kernel: burn does not support {what}");
-                    native.call(args)
+                    native.call_with_downloads(args)
                 }
                 (outputs, _) => Ok(outputs?),
             }
@@ -103,13 +103,55 @@ impl Kernel {
         needs_host: bool,
         call: impl Fn(&mut Args<'_, '_>) -> Result<Outputs, Reason> + Send + Sync + 'static,
     ) -> Self {
-        Kernel { needs_host, is_on_burn: false, texts: None, call: Box::new(call) }
+        Kernel {
+            needs_host,
+            is_on_burn: false,
+            texts: None,
+            packed: Vec::new(),
+            weights: &[],
+            call: Box::new(call),
+        }
+    }
+
+    /// Declares the constant inputs that the kernel has packed. They are absent from its calls, so that the
+    /// model does not keep its weights twice.
+    pub(crate) fn with_packed(self, inputs: &[usize]) -> Self {
+        Kernel { packed: inputs.to_vec(), ..self }
+    }
+
+    pub(crate) fn packed(&self) -> &[usize] {
+        &self.packed
+    }
+
+    /// Declares the inputs whose elements a kernel on burn reads only through [`Operands::get`]. If they are
+    /// constants, the model need not keep them in host memory.
+    pub(crate) fn with_weights(self, weights: &'static [usize]) -> Self {
+        Kernel { weights, ..self }
+    }
+
+    pub(super) fn weights(&self) -> &[usize] {
+        self.weights
     }
 
     /// Marks the kernel as one that outputs strings. `longest` is the length in bytes of the longest that it
     /// holds itself.
     pub(crate) fn with_texts(self, longest: usize) -> Self {
         Kernel { texts: Some(longest), ..self }
+    }
+
+    /// Calls a native kernel in place of one on burn. Constants that exist only on the device are copied to
+    /// the host for this call.
+    fn call_with_downloads(&self, args: &mut Args<'_, '_>) -> Result<Outputs, Reason> {
+        let is_moved = |source: &ArgumentLocation| match source {
+            ArgumentLocation::Constant(index) => args.constants[*index as usize].on_host().is_none(),
+            ArgumentLocation::Slot(..) | ArgumentLocation::Absent => false,
+        };
+        if !args.sources.iter().any(is_moved) {
+            return self.call(args);
+        }
+
+        let outputs = evaluate(self, &args.all()?)?;
+        Ok(outputs.into_iter().map(Output::Host).collect())
     }
 
     pub(crate) fn call(&self, args: &mut Args<'_, '_>) -> Result<Outputs, Reason> {
@@ -132,42 +174,6 @@ impl Kernel {
             None => call(),
             Some(longest) => budget::with_texts(longest, call),
         }
-    }
-}
-
-/// A constant tensor. Its copy on the device is made on first use.
-pub(crate) struct Constant {
-    tensor: Arc<Tensor>,
-    /// `None` unless memory is reserved for the copy.
-    uploaded: Option<OnceLock<DeviceTensor>>,
-}
-
-impl Constant {
-    /// Wraps a constant. If a burn kernel reads it (`is_for_burn`) and the budget allows, memory is reserved
-    /// to keep its copy on the device.
-    pub(super) fn new(tensor: Arc<Tensor>, is_for_burn: bool) -> Self {
-        let is_kept = is_for_burn && budget::hold(tensor.view().bytes()).is_ok();
-        Constant { tensor, uploaded: is_kept.then(OnceLock::new) }
-    }
-
-    pub(super) fn tensor(&self) -> &Tensor {
-        &self.tensor
-    }
-
-    /// The constant on `device`. The copy is cached if memory was reserved for it, and is otherwise made for
-    /// each call.
-    pub(super) fn on(&self, device: &'static dyn Device) -> Result<DeviceTensor, Fault> {
-        let upload = || DeviceTensor::upload(device, (*self.tensor).clone());
-        let Some(uploaded) = &self.uploaded else {
-            budget::hold(self.tensor.view().bytes())?;
-            return upload();
-        };
-
-        if let Some(tensor) = uploaded.get() {
-            return Ok(tensor.clone());
-        }
-        let tensor = upload()?;
-        Ok(uploaded.get_or_init(|| tensor).clone())
     }
 }
 
@@ -281,7 +287,7 @@ impl<'r> Args<'r, '_> {
                 Slot::Host(tensor) => Some(tensor.view()),
                 Slot::Device(_) | Slot::Empty => None,
             },
-            ArgumentLocation::Constant(index) => Some(self.constants[index as usize].tensor().view()),
+            ArgumentLocation::Constant(index) => self.constants[index as usize].on_host().map(Tensor::view),
             ArgumentLocation::Absent => None,
         }
     }
@@ -322,6 +328,9 @@ impl<'r> Args<'r, '_> {
                 Slot::Device(tensor) => Ok(SmallVec::from_slice(tensor.shape())),
                 _ => Err(format!("input {index} is not computed")),
             },
+            Some(ArgumentLocation::Constant(constant)) => {
+                Ok(SmallVec::from_slice(self.constants[*constant as usize].shape()))
+            }
             _ => Err(format!("input {index} is missing")),
         }
     }
@@ -331,9 +340,7 @@ impl<'r> Args<'r, '_> {
         let missing = || format!("input {index} is missing");
         match self.sources.get(index) {
             Some(ArgumentLocation::Slot(slot, _)) => self.slots[*slot as usize].dtype().ok_or_else(missing),
-            Some(ArgumentLocation::Constant(constant)) => {
-                Ok(self.constants[*constant as usize].tensor().dtype())
-            }
+            Some(ArgumentLocation::Constant(constant)) => Ok(self.constants[*constant as usize].dtype()),
             _ => Err(missing()),
         }
     }
@@ -366,7 +373,7 @@ impl<'r> Args<'r, '_> {
         match self.sources.get(index) {
             None | Some(ArgumentLocation::Absent) => Ok(None),
             Some(ArgumentLocation::Constant(constant)) => {
-                Ok(Some(Arc::clone(&self.constants[*constant as usize].tensor)))
+                self.constants[*constant as usize].shared().map(Some)
             }
             Some(ArgumentLocation::Slot(..)) => self.take(index).map(|tensor| Some(Arc::new(tensor))),
         }

@@ -6,13 +6,15 @@
 //! Slots belong to a run, so threads can share a plan.
 
 mod build;
+mod constant;
 mod kernel;
 mod operands;
 mod run;
 mod slot;
 
 pub(super) use build::{build, routine};
-pub(super) use kernel::{Args, ArgumentLocation, BurnCall, Constant, Kernel};
+use constant::Constant;
+pub(super) use kernel::{Args, ArgumentLocation, BurnCall, Kernel};
 pub(super) use operands::Operands;
 pub(super) use run::evaluate;
 pub(super) use slot::{Output, Reason, Slot};

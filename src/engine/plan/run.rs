@@ -28,7 +28,7 @@ pub(crate) fn evaluate(kernel: &Kernel, inputs: &[Option<Arc<Tensor>>]) -> Resul
     let run = Run { rounds: &Cell::new(0), before: budget::alive() };
     // These constants last for one call, so they reserve no memory for a copy on a device.
     let constants: Vec<_> =
-        inputs.iter().flatten().map(|tensor| Constant::new(Arc::clone(tensor), false)).collect();
+        inputs.iter().flatten().map(|tensor| Constant::Host(Arc::clone(tensor))).collect();
 
     let mut number = 0;
     let source = |input: &Option<Arc<Tensor>>| match input {

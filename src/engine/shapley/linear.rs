@@ -8,7 +8,7 @@
 //! rule gives an unknown value, and an output that depends on one has no linear margin. Throughout this file,
 //! `None` means unknown or over the memory limit.
 
-use std::{cell::Cell, rc::Rc, sync::Arc};
+use std::{cell::Cell, collections::HashSet, rc::Rc, sync::Arc};
 
 use super::{Affine, Margin};
 use crate::{
@@ -65,9 +65,15 @@ pub(super) fn margins(graph: &Graph, options: &Options) -> Option<Vec<Vec<Margin
     }
 
     let forms = graph.outputs.iter().map(|output| analysis.forms[output.value.index()].as_ref());
-    let margins = |form: Option<&Form>| {
+    let mut kept = HashSet::new();
+    let mut margins = |form: Option<&Form>| {
         let form = form.filter(|form| form.link != Link::RowSum)?;
         analysis.charge(form.margins.len() * size_of::<Margin>())?;
+
+        // The model keeps these, so they count in its size.
+        for margin in form.margins.iter().filter(|margin| kept.insert(Arc::as_ptr(margin))) {
+            budget::add(margin.bytes());
+        }
         Some(form.margins.iter().cloned().map(Margin::Linear).collect())
     };
     Some(forms.map(|form| margins(form).unwrap_or_default()).collect())

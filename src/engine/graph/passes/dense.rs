@@ -127,6 +127,34 @@ fn gemm(graph: &mut Graph, index: usize, factors: &mut Factors) {
     layer(&mut graph.nodes[index], inputs);
 }
 
+/// Transposes the constant `B` of each remaining Gemm with `transB`, as PyTorch writes its linear layers.
+/// Otherwise each run would do that, or the model would keep both forms.
+pub(super) fn transpose_weights(graph: &mut Graph) {
+    let mut transposed = HashMap::new();
+    for index in 0..graph.nodes.len() {
+        let node = &graph.nodes[index];
+        let is_transposed =
+            matches!(node.attributes.get("transB"), Some(Attribute::Int(value)) if *value != 0);
+        if node.op.parts() != ("ai.onnx", "Gemm") || !is_transposed {
+            continue;
+        }
+        let Some(id) = node.inputs.get(1).copied().flatten() else { continue };
+        // Type inference has checked that it holds floats.
+        let Some(weights) = graph.constant(id).filter(|weights| weights.shape.len() == 2) else { continue };
+
+        let made = match transposed.get(&id) {
+            Some(made) => *made,
+            None if budget::hold(weights.view().bytes()).is_err() => continue,
+            None => graph.add_constant(format!("{}/weights", node.name), turned(weights)),
+        };
+        transposed.insert(id, made);
+
+        let node = &mut graph.nodes[index];
+        node.inputs[1] = Some(made);
+        node.attributes.remove("transB");
+    }
+}
+
 /// A bias that is the same for every row, as one row.
 fn row(bias: &Tensor, columns: usize) -> Option<Tensor> {
     if bias.shape.len() > 2 || (bias.shape.len() == 2 && bias.shape[0] != 1) {
@@ -151,6 +179,7 @@ fn turned(matrix: &Tensor) -> Tensor {
     let data = match &matrix.data {
         Data::F32(data) => Data::F32((0..data.len()).map(|index| data[from(index)]).collect()),
         Data::F64(data) => Data::F64((0..data.len()).map(|index| data[from(index)]).collect()),
+        Data::F16(data) => Data::F16((0..data.len()).map(|index| data[from(index)]).collect()),
         other => other.clone(),
     };
     Tensor { shape: vec![columns, rows], data }

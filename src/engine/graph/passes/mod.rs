@@ -47,6 +47,7 @@ fn simplify(graph: &mut Graph, options: &Options) -> Result<(), Error> {
         dense::fuse(graph);
         conv::fuse(graph);
     }
+    dense::transpose_weights(graph);
 
     dead::remove(graph);
     Ok(())

@@ -137,11 +137,12 @@ pub(in crate::operators) fn packed(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let sliding = Sliding::new(spec)?;
     let of_filters = weights.shape.clone();
     let limit = spec.limits().elements;
-    Ok(Kernel::host(move |args| {
+    let kernel = Kernel::host(move |args| {
         let shapes = Shapes::new(&args.shape(0)?, &of_filters, groups, &sliding)?;
         let shape = pooled(shapes.output(limit)?, &filters.pool)?;
         Ok(Tensor { shape, data: Data::F32(filters.convolve(&shapes, args.elements(0)?)) })
-    }))
+    });
+    Ok(kernel.with_packed(&[1]))
 }
 
 /// Builds the kernel for 3x3 filters, which computes 2x2 tiles of outputs.

@@ -41,6 +41,11 @@ impl Pairs {
         Ok(Pairs { inner, columns, lines })
     }
 
+    /// `[inner, columns]`.
+    pub(super) fn shape(&self) -> [usize; 2] {
+        [self.inner, self.columns]
+    }
+
     /// Replaces the weights with row-major ones of the same shape.
     pub(super) fn fill(&mut self, weights: &[i16]) {
         let pairs = self.inner.div_ceil(2);

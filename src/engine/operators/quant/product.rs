@@ -10,7 +10,7 @@ use super::{
     super::{
         super::{
             Data, Tensor, TensorView, budget,
-            plan::{Kernel, Reason},
+            plan::{Args, Kernel, Reason},
         },
         Refusal, Spec,
         broadcast::{Dims, broadcast, elements, zip},
@@ -26,21 +26,28 @@ type Factor<'a> = (TensorView<'a>, Option<TensorView<'a>>);
 /// MatMulInteger. Its inputs are the two factors, and optionally their zero points.
 pub(in crate::operators) fn matmul(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let product = Product::new(spec, 1, 3);
-    Ok(Kernel::host(move |args| {
-        let zero = |index| if args.has(index) { args.view(index).map(Some) } else { Ok(None) };
-        let (shape, sums) = product.sums((args.view(0)?, zero(2)?), (args.view(1)?, zero(3)?))?;
+    let packed = product.packed_inputs();
+    let kernel = Kernel::host(move |args| {
+        let (shape, sums) = product.sums(factor(args, 0, 2)?, args)?;
         Ok(Tensor { shape, data: Data::I32(sums) })
-    }))
+    });
+    Ok(kernel.with_packed(&packed))
+}
+
+/// The factor whose elements and optional zero points are these inputs.
+fn factor<'a>(args: &'a Args<'_, '_>, elements: usize, zeros: usize) -> Result<Factor<'a>, Reason> {
+    let zeros = if args.has(zeros) { Some(args.view(zeros)?) } else { None };
+    Ok((args.view(elements)?, zeros))
 }
 
 /// QLinearMatMul. Its inputs are the two factors, each followed by its scale and zero point, and then the
 /// scale and zero point of the output.
 pub(in crate::operators) fn quantized_matmul(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let product = Product::new(spec, 3, 5);
-    Ok(Kernel::host(move |args| {
+    let packed = product.packed_inputs();
+    let kernel = Kernel::host(move |args| {
         let left = (args.view(0)?, Some(args.view(2)?));
-        let right = (args.view(3)?, Some(args.view(5)?));
-        let (shape, sums) = product.sums(left, right)?;
+        let (shape, sums) = product.sums(left, args)?;
 
         // The scale of a sum is that of its row in the left factor times that of its column in the right one.
         let of_left = of_rows(&args.shape(1)?);
@@ -52,7 +59,8 @@ pub(in crate::operators) fn quantized_matmul(spec: &Spec<'_>) -> Result<Kernel, 
         let scales = zip(left, right, &wide, |left, right| left * right);
 
         requantized(args, shape, &sums, (&wide, scales))
-    }))
+    });
+    Ok(kernel.with_packed(&packed))
 }
 
 /// Reshapes a per-row parameter so that it broadcasts along each row.
@@ -66,6 +74,9 @@ fn of_rows(shape: &[usize]) -> Dims {
 struct Product {
     /// The most elements that the output may have.
     limit: usize,
+    /// The input indices of the right factor and of its zero points.
+    right: usize,
+    zeros: usize,
     /// The right factor, if it is a constant matrix and there is memory for it.
     packed: Option<Arc<Pairs>>,
 }
@@ -86,12 +97,20 @@ impl Product {
                 Some(pairs)
             })
         };
-        Product { limit: spec.limits().elements, packed: pack() }
+        Product { limit: spec.limits().elements, right, zeros, packed: pack() }
+    }
+
+    /// The inputs that [`Product::sums`] does not read, because they are packed.
+    fn packed_inputs(&self) -> Vec<usize> {
+        if self.packed.is_some() { vec![self.right] } else { Vec::new() }
     }
 
     /// Returns the shape of the product and its sums, which wrap at 32 bits.
-    fn sums(&self, (left, zeros): Factor<'_>, right: Factor<'_>) -> Result<(Vec<usize>, Vec<i32>), Reason> {
-        let factors = Factors::new(left.shape(), right.0.shape())?;
+    fn sums(&self, (left, zeros): Factor<'_>, args: &Args<'_, '_>) -> Result<(Vec<usize>, Vec<i32>), Reason> {
+        let factors = match &self.packed {
+            Some(packed) => Factors::new(left.shape(), &packed.shape())?,
+            None => Factors::new(left.shape(), &args.shape(self.right)?)?,
+        };
         let shape = factors.product();
         let count = elements(&shape, self.limit)?;
         budget::products(count, factors.inner)?;
@@ -104,6 +123,7 @@ impl Product {
         }
 
         // The right factor was not packed at load, so each of its matrices is packed now.
+        let right = factor(args, self.right, self.zeros)?;
         let weights = of_columns(right)?;
         if count > 0 && factors.inner > 0 {
             let mut pairs = Pairs::zeros(factors.right())?;

@@ -82,10 +82,12 @@ pub(in crate::operators) fn layer(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
 /// Packs the weights now if they are constant, and otherwise in every call.
 fn kernel<T: Packed>(spec: &Spec<'_>, layer: Layer) -> Result<Kernel, Refusal> {
     let packed = Weights::<T>::constant(spec, layer.kind, layer.directions).map_err(Refusal::Invalid)?;
-    Ok(Kernel::host_many(move |args| match &packed {
-        Some(weights) => layer.run(args, weights),
-        None => layer.run(args, &Weights::<T>::given(args, layer.kind, layer.directions)?),
-    }))
+    Ok(match packed {
+        Some(weights) => Kernel::host_many(move |args| layer.run(args, &weights)).with_packed(&[1, 2, 3]),
+        None => Kernel::host_many(move |args| {
+            layer.run(args, &Weights::<T>::given(args, layer.kind, layer.directions)?)
+        }),
+    })
 }
 
 impl Layer {

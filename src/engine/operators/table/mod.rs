@@ -59,6 +59,8 @@ pub(super) struct Operator {
     pub(super) kernel: Compile,
     pub(super) columnar: Option<Form>,
     burn: Burn,
+    /// See [`Kernel::with_weights`].
+    weights: &'static [usize],
     /// The cases in which the backends of burn run the native kernel, and why.
     #[cfg_attr(not(test), expect(dead_code, reason = "the generated reference prints it"))]
     note: &'static str,
@@ -88,7 +90,7 @@ const ALL: &[DType] = &[F32, F64, I64, I32, I16, I8, U64, U32, U16, U8, Bool];
 /// A row with only a native kernel. The methods of [`Operator`] add to it.
 const fn row(names: &'static [&'static str], types: InferTypes, kernel: Compile) -> Operator {
     let note = "burn's backends have no such operator";
-    Operator { names, types, kernel, columnar: None, burn: Burn::Never, note, is_media: false }
+    Operator { names, types, kernel, columnar: None, burn: Burn::Never, weights: &[], note, is_media: false }
 }
 
 impl Operator {
@@ -104,6 +106,11 @@ impl Operator {
 
     const fn burn(self, types: &'static [DType], build: fn(&Spec<'_>) -> Built) -> Self {
         Operator { burn: Burn::For(types, build), note: "", ..self }
+    }
+
+    /// Names the inputs that hold weights, and that the burn kernel reads on the device only.
+    const fn weights(self, weights: &'static [usize]) -> Self {
+        Operator { weights, ..self }
     }
 
     const fn always_burn(self) -> Self {
@@ -128,7 +135,7 @@ impl Operator {
             && device.supports(input)
             && spec.output(0).is_none_or(|output| device.supports(output));
         if is_supported && let Some(call) = build(spec)? {
-            return Ok(Kernel::burn(device, call, Some(native)));
+            return Ok(Kernel::burn(device, call, Some(native)).with_weights(self.weights));
         }
         Ok(native)
     }

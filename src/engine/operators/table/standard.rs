@@ -93,6 +93,7 @@ pub(super) const OPERATORS: &[Operator] = &[
         .note("burn too would build the result or its indices on the host"),
     row(&["Conv"], float::shared_types, conv::forward::conv)
         .burn(FLOATS, conv::forward::burn_kernel)
+        .weights(&[1])
         .note("more than three spatial dimensions"),
     row(&["CumProd"], cumulative::types, cumulative::kernel).burn(NUMBERS, on_burn::reduce::cumulative),
     row(&["CumSum"], cumulative::types, cumulative::kernel)
@@ -220,7 +221,8 @@ pub(super) const OPERATORS: &[Operator] = &[
         .burn(ALL, on_burn::movement::expand),
     row(&["Gather"], select::first_type, select::gather)
         .columnar(lower::index::gather)
-        .burn(ALL, on_burn::index::gather),
+        .burn(ALL, on_burn::index::gather)
+        .weights(&[0]),
     row(&["GatherElements"], select::first_type, select::gather_elements)
         .columnar(lower::index::gather_elements)
         .burn(ALL, on_burn::index::gather_elements),

@@ -17,8 +17,6 @@ const LARGE_PART: u64 = 4;
 const SMALL_PART: u64 = 16;
 /// Runs up to this size always count as small: a batch that runs inline must not wait.
 const MIN_SMALL_BYTES: usize = 4 << 20;
-/// The assumed memory of a loaded model, as a multiple of its size.
-const LOADED_COPIES: usize = 2;
 /// The assumed memory of a load, as a multiple of its file.
 const FILE_COPIES: u64 = 4;
 /// Deploys may exceed the limit by 1/16, because a node with a map that evicts rows is always full.
@@ -34,7 +32,7 @@ pub(in crate::runtime) fn model_limits(wanted: Limits, limit: Option<u64>, threa
 
 /// Tells the budget the size of the loaded models.
 pub(in crate::runtime) fn report_models(grid: &Grid) {
-    grid.budget().report(MemoryOwner::Models, LOADED_COPIES * grid.inner.shared.models.size());
+    grid.budget().report(MemoryOwner::Models, grid.inner.shared.models.size());
 }
 
 /// Rejects a model that the node lacks the memory to load.
@@ -52,7 +50,7 @@ pub(in crate::runtime) fn check_memory_to_keep(
         return Ok(());
     }
     report_models(grid);
-    grid.budget().check(MemoryOwner::Models, Tenant::ANONYMOUS, LOADED_COPIES * model.size())
+    grid.budget().check(MemoryOwner::Models, Tenant::ANONYMOUS, model.size())
 }
 
 fn check_load(memory: MemoryUse, file_bytes: u64) -> Result<()> {
