@@ -80,10 +80,10 @@ fn measure_subjects(arguments: &Arguments, report: &mut Report) {
 fn measure_backends(arguments: &Arguments, report: &mut Report) {
     // Both models of digits take the same rows.
     let digits = Subject::bundled("digits");
-    let file = include_bytes!("../../models/digits-burn/1/model.safetensors");
+    let file = include_bytes!("../../models/digits-burn/1/model.onnx");
     let models = [Backend::Native, Backend::Ndarray].map(|backend| {
         let options = Options { backend: Some(backend), ..Options::default() };
-        Model::load(file, Format::Burn, &options).expect("it loads")
+        Model::load(file, Format::Onnx, &options).expect("it loads")
     });
     for batch in [1, 8, 64, 1024] {
         let shape = [batch, digits.row[0]];

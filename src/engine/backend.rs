@@ -10,7 +10,7 @@ use embergrid_types as types;
 
 use super::BatchDependence;
 use crate::{
-    Error, Format,
+    Error,
     device::{self, Device},
 };
 
@@ -53,11 +53,6 @@ impl Backend {
     /// [`Error::NoGpuSupport`] if the build lacks the backend, [`Error::Device`] if no device can be opened.
     pub fn ready(self) -> Result<(), Error> {
         self.device().map(|_| ())
-    }
-
-    /// The backend for a model that does not specify one.
-    pub(crate) fn default_for(format: Format) -> Backend {
-        if format == Format::Burn { Backend::Ndarray } else { Backend::Native }
     }
 
     /// The device that its burn operators run on.

@@ -11,7 +11,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use embergrid_types::Categories;
 
 use super::{
-    DType, Data, Decoded, Dim, Labels, Port, Tensor,
+    Backend, DType, Data, Decoded, Dim, Labels, Port, Tensor,
     forest::Ensemble,
     graph::{Attribute, Graph, Node, OpName, Output, Type, Value, ValueId},
     operators::{LINK, Link, TREES},
@@ -67,7 +67,13 @@ impl Boosted {
         let labels = self.classes.map(|classes| Labels::Ints((0..classes as i64).collect()));
         let mut graph = chain.graph;
         graph.outputs.push(Output { value: chain.top, name: "prediction".to_owned(), shape, labels });
-        Decoded { graph, operators: self.operators, features: given(self.names), categories: self.categories }
+        Decoded {
+            graph,
+            operators: self.operators,
+            features: given(self.names),
+            categories: self.categories,
+            backend: Backend::Native,
+        }
     }
 }
 

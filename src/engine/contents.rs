@@ -8,15 +8,14 @@ use std::collections::BTreeMap;
 use embergrid_types::Categories;
 
 use super::{
-    Error, Format, Limits, Missing, Port, budget::Budget, burn, foreign, graph::Graph, lightgbm, onnx,
+    Backend, Error, Format, Limits, Missing, Port, budget::Budget, foreign, graph::Graph, lightgbm, onnx,
     xgboost,
 };
 
 /// A summary of a model's structure.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Summary {
-    /// Counts of the file's operators (`domain:Op`), layers (`burn:kind`), or booster and objective
-    /// (`library:name`).
+    /// Counts of the file's operators (`domain:Op`), or its booster and objective (`library:name`).
     pub operators: BTreeMap<String, usize>,
     /// The column names of the model's single input; empty if the file has none.
     pub features: Vec<String>,
@@ -43,29 +42,20 @@ pub(super) struct Decoded {
     pub(super) features: Vec<String>,
     /// See [`Summary::categories`].
     pub(super) categories: Vec<Option<Categories>>,
+    /// The backend that runs it unless another one is chosen.
+    pub(super) backend: Backend,
 }
 
 impl Decoded {
     /// Decodes a file. A kind of file that is often mistaken for a model, such as a pickle, gets its own
     /// error.
     pub(super) fn of(bytes: &[u8], format: Format, limits: &Limits) -> Result<Decoded, Error> {
-        // A safetensors file starts with a length, which may look like any magic number, followed by JSON.
-        if (format != Format::Burn || bytes.get(8) != Some(&b'{'))
-            && let Some(what) = foreign::recognize(bytes)
-        {
+        if let Some(what) = foreign::recognize(bytes) {
             return Err(Error::decode(format, what));
         }
 
         match format {
-            Format::Onnx => {
-                let graph = onnx::decode(bytes, limits)?;
-                let operators = graph.operators().into_iter().map(ToString::to_string).collect();
-                Ok(Decoded { graph, operators, features: Vec::new(), categories: Vec::new() })
-            }
-            Format::Burn => {
-                let (graph, operators) = burn::decode(bytes, limits)?;
-                Ok(Decoded { graph, operators, features: Vec::new(), categories: Vec::new() })
-            }
+            Format::Onnx => onnx::decode(bytes, limits),
             Format::Xgboost => xgboost::decode(bytes, limits),
             Format::Lightgbm => lightgbm::decode(bytes, limits),
         }

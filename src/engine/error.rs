@@ -113,10 +113,6 @@ impl From<Error> for types::Error {
             Error::Decode { format: Format::Onnx, .. } => {
                 types::Error::invalid(message).hint("pass the unmodified .onnx file that the exporter wrote")
             }
-            Error::Decode { format: Format::Burn, .. } => types::Error::invalid(message).hint(
-                "save the module with burn-store's SafetensorsStore and describe its layers in the metadata \
-                 `embergrid`, as models/digits-burn/train does",
-            ),
             Error::Decode { format: Format::Xgboost, .. } => types::Error::invalid(message)
                 .hint("save the model with the Booster's `save_model` as model.json or model.ubj"),
             Error::Decode { format: Format::Lightgbm, .. } => types::Error::invalid(message)

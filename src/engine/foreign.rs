@@ -5,6 +5,14 @@
 
 /// Describes the file and suggests a remedy; `None` if it may be a supported model.
 pub(super) fn recognize(bytes: &[u8]) -> Option<&'static str> {
+    // safetensors has no magic number. It begins with the length of a JSON object, in eight bytes.
+    if bytes.get(4..10) == Some(b"\0\0\0\0{\"") {
+        return Some(
+            "it is safetensors, which holds weights but no computation: export a burn module with the crate \
+             `embergrid-burn`, or load the model in Python and pass it to `grid.deploy`",
+        );
+    }
+
     let head = bytes.get(..512).unwrap_or(bytes).trim_ascii_start();
     let begins = |with: &[u8]| head.get(..with.len()).is_some_and(|head| head.eq_ignore_ascii_case(with));
 
@@ -62,6 +70,7 @@ mod tests {
         for (bytes, says) in [
             (&b"\x80\x04\x95"[..], "pickle"),
             (b"PK\x03\x04..", "zip"),
+            (b"\x80\x02\0\0\0\0\0\0{\"w\":", "safetensors"),
             (b"version https://git-lfs.github.com/spec/v1\n", "Git LFS"),
             (b"\n<!DOCTYPE html><html>", "web page"),
             (b"binf\0", "old binary format"),

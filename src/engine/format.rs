@@ -9,8 +9,6 @@ use super::xgboost;
 pub enum Format {
     /// ONNX protobuf.
     Onnx,
-    /// The weights of a burn module as safetensors, with a description of its layers.
-    Burn,
     /// XGBoost's `save_model` output: JSON or UBJSON, distinguished by content.
     Xgboost,
     /// LightGBM's `save_model` output: text.
@@ -19,13 +17,12 @@ pub enum Format {
 
 impl Format {
     /// Every format.
-    pub const ALL: [Format; 4] = [Format::Onnx, Format::Burn, Format::Xgboost, Format::Lightgbm];
+    pub const ALL: [Format; 3] = [Format::Onnx, Format::Xgboost, Format::Lightgbm];
 
     /// The file names that a model of this format may have in its directory.
     pub fn files(self) -> &'static [&'static str] {
         match self {
             Format::Onnx => &["model.onnx"],
-            Format::Burn => &["model.safetensors"],
             Format::Xgboost => &["model.json", "model.ubj"],
             Format::Lightgbm => &["model.txt"],
         }
@@ -55,7 +52,6 @@ impl Format {
     /// The format that a file's extension implies; ONNX by default.
     pub fn of(file: &Path) -> Format {
         match file.extension().and_then(|extension| extension.to_str()) {
-            Some("safetensors") => Format::Burn,
             Some("json" | "ubj") => Format::Xgboost,
             Some("txt") => Format::Lightgbm,
             _ => Format::Onnx,
@@ -67,7 +63,6 @@ impl fmt::Display for Format {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Format::Onnx => "ONNX",
-            Format::Burn => "burn",
             Format::Xgboost => "XGBoost",
             Format::Lightgbm => "LightGBM",
         })
@@ -83,9 +78,8 @@ mod tests {
         for format in Format::ALL {
             assert!(format.files().iter().all(|file| Format::of(file.as_ref()) == format));
         }
-        assert_eq!(Format::of("a/churn.safetensors".as_ref()), Format::Burn);
         assert_eq!(Format::of("a/churn.ubj".as_ref()), Format::Xgboost);
-        assert_eq!(Format::of("model.safetensors/noname".as_ref()), Format::Onnx);
+        assert_eq!(Format::of("model.json/noname".as_ref()), Format::Onnx);
     }
 
     #[test]

@@ -1,17 +1,16 @@
 //! The inference engine: model formats, graph, plan, and execution on native kernels or on burn.
 //!
-//! A file (ONNX, a burn module's weights, or an XGBoost or LightGBM model) is decoded within [`Limits`] into
-//! the engine's own graph, which passes then validate and simplify. All unsupported operators are reported at
-//! load. The graph becomes a *plan*, a list of kernels that an interpreter calls in order; the [`Backend`]
-//! decides whether a kernel is native or runs on burn, a tensor library. Trees run as a [`forest`]. On the
-//! native backend, a graph that treats each row separately, as nearly all tabular models do, is also compiled
-//! to one *columnar* program, which runs instead of the plan. [`processing`] adds tokenizers, image decoders
-//! and pooling to the graph of a file.
+//! A file (ONNX, or an XGBoost or LightGBM model) is decoded within [`Limits`] into the engine's own graph,
+//! which passes then validate and simplify. All unsupported operators are reported at load. The graph becomes
+//! a *plan*, a list of kernels that an interpreter calls in order; the [`Backend`] decides whether a kernel
+//! is native or runs on burn, a tensor library. Trees run as a [`forest`]. On the native backend, a graph
+//! that treats each row separately, as nearly all tabular models do, is also compiled to one *columnar*
+//! program, which runs instead of the plan. [`processing`] adds tokenizers, image decoders and pooling to the
+//! graph of a file.
 
 mod backend;
 mod boosted;
 mod budget;
-mod burn;
 mod columnar;
 mod contents;
 mod cow;
@@ -93,12 +92,13 @@ pub struct Model {
 impl Model {
     /// Loads a model. Anything that cannot be executed exactly is rejected here, not at the first row.
     pub fn load(bytes: &[u8], format: Format, options: &Options) -> Result<Model, Error> {
-        let backend = options.backend.unwrap_or(Backend::default_for(format));
+        let _budget = Budget::of_file(bytes.len(), &options.limits);
+        let decoded = Decoded::of(bytes, format, &options.limits)?;
+
+        let backend = options.backend.unwrap_or(decoded.backend);
         backend.ready()?;
         let options = &Options { backend: Some(backend), ..*options };
 
-        let _budget = Budget::of_file(bytes.len(), &options.limits);
-        let decoded = Decoded::of(bytes, format, &options.limits)?;
         let mut summary = decoded.summary(bytes.len());
         let mut graph = decoded.graph;
 

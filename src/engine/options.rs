@@ -67,7 +67,8 @@ impl Limits {
 /// Options for loading a model.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// The backend. `None` means [`Backend::Ndarray`] for burn models and [`Backend::Native`] for all others.
+    /// The backend. `None` means [`Backend::Ndarray`] for a model that was exported from burn, and
+    /// [`Backend::Native`] for all others.
     pub backend: Option<Backend>,
     /// The resource limits.
     pub limits: Limits,

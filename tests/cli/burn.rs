@@ -44,7 +44,7 @@ fn a_burn_model_is_deployed_and_survives_a_restart() {
 
 #[test]
 fn a_burn_model_is_run_and_measured_without_a_node() {
-    for model in [MODEL, "models/digits-burn/1/model.safetensors"] {
+    for model in [MODEL, "models/digits-burn/1/model.onnx"] {
         let rows = run(&["--json", "model", "run", model, "--input", DATA]).lines();
         let first = rows[0]["outputs"]["probabilities"].as_array().unwrap();
         assert_eq!((rows.len(), first.len()), (1797, 10));
@@ -70,7 +70,7 @@ fn local_commands_use_the_backend_of_the_manifest_unless_the_flag_overrides_it()
     let source = Path::new(MODEL);
     let copy = directory.path();
     fs::create_dir(copy.join("test_data_set_0")).unwrap();
-    for file in ["model.safetensors", "test_data_set_0/input_0.pb", "test_data_set_0/output_0.pb"] {
+    for file in ["model.onnx", "test_data_set_0/input_0.pb", "test_data_set_0/output_0.pb"] {
         fs::copy(source.join(file), copy.join(file)).unwrap();
     }
     let manifest = fs::read_to_string(source.join("manifest.toml")).unwrap();

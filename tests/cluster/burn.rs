@@ -23,12 +23,12 @@ fn bytes(file: &str) -> Vec<u8> {
 }
 
 fn model() -> Deployment {
-    let names = ["model.safetensors", "test_data_set_0/input_0.pb", "test_data_set_0/output_0.pb"];
+    let names = ["model.onnx", "test_data_set_0/input_0.pb", "test_data_set_0/output_0.pb"];
     Deployment {
         name: "digits-burn".into(),
         alias: Some("champion".into()),
         manifest: Some(text("models/digits-burn/1/manifest.toml")),
-        model_file: "model.safetensors".into(),
+        model_file: "model.onnx".into(),
         files: names.map(|name| (name.to_owned(), Bytes::from(bytes(name)))).into(),
         ..Default::default()
     }
@@ -67,8 +67,7 @@ async fn every_image_is_acknowledged_with_what_the_module_gives() {
     let rows: Vec<(i64, Value)> = (0..).zip(images.iter().map(|(pixels, _)| row(pixels))).collect();
     let puts = map.put_all(rows.iter().map(|(key, row)| (*key, row))).await.unwrap();
 
-    let module =
-        Model::load(&bytes("model.safetensors"), Format::Burn, &Options::default()).expect("it loads");
+    let module = Model::load(&bytes("model.onnx"), Format::Onnx, &Options::default()).expect("it loads");
     let mut right = 0;
     for ((pixels, digit), put) in images.into_iter().zip(puts) {
         let put = put.unwrap();
@@ -88,31 +87,17 @@ async fn every_image_is_acknowledged_with_what_the_module_gives() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_module_that_does_not_fit_its_description_changes_nothing() {
+async fn weights_without_a_computation_are_refused_with_the_remedy() {
     let node = node::start().await;
     let client = node.client().await;
-    let refused = async |from: &str, to: &str| {
-        assert_eq!(from.len(), to.len());
-        let mut deployment = model();
-        let file = deployment.files[0].1.to_vec();
-        let at = file.windows(from.len()).position(|window| window == from.as_bytes()).expect(from);
-        let changed = [&file[..at], to.as_bytes(), &file[at + from.len()..]].concat();
-        deployment.files[0].1 = changed.into();
-        let error = client.deploy(deployment).await.unwrap_err();
-        assert_eq!(error.class, Class::Invalid, "{error}");
-        error.to_string()
-    };
-    // In the file, the description's quotes are those of a JSON string.
-    let text = refused("kind = \\\"relu\\\"", "kind = \\\"lstm\\\"").await;
-    assert!(text.contains("model.safetensors: unsupported operators: burn:lstm"), "{text}");
-    let text = refused("name = \\\"hidden2\\\"", "name = \\\"hidden3\\\"").await;
-    assert!(text.contains("no tensor `hidden3.weight`: did you mean `hidden2.weight`?"), "{text}");
-    let text = refused("width = 64", "width = 63").await;
-    assert!(text.contains("`hidden1.weight` has shape [64, 64], expected [63, ..]"), "{text}");
-    // What only the golden sample can tell.
-    let text = refused("factor = 0.0625", "factor = 0.0626").await;
-    assert!(text.contains("the golden samples disagree"), "{text}");
+    let header = br#"{"w":{"dtype":"F32","shape":[1],"data_offsets":[0,4]}}"#;
+    let safetensors = [&(header.len() as u64).to_le_bytes()[..], header, &[0; 4]].concat();
+    let mut deployment = model();
+    deployment.files[0].1 = safetensors.into();
+
+    let error = client.deploy(deployment).await.unwrap_err();
+    assert_eq!(error.class, Class::Invalid, "{error}");
+    assert!(error.to_string().contains("export a burn module with the crate `embergrid-burn`"), "{error}");
     assert!(client.models().await.unwrap().is_empty());
-    assert_eq!(client.deploy(model()).await.unwrap().version, 1);
     node.stop().await;
 }

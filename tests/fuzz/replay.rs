@@ -97,7 +97,6 @@ fn models() {
 
     for (target, format) in [
         ("onnx", Format::Onnx),
-        ("burn", Format::Burn),
         ("xgboost_json", Format::Xgboost),
         ("xgboost_ubj", Format::Xgboost),
         ("lightgbm", Format::Lightgbm),

@@ -48,12 +48,8 @@ fn no_native_kernel_runs_in_place_of_burn() {
     let directories =
         [fixtures(), fixtures().with_file_name("exported"), fixtures().with_file_name("exported/torch")];
     let entries = directories.iter().flat_map(|directory| directory.read_dir().expect("fixtures"));
-    let files = entries.map(|entry| entry.expect("an entry").path()).flat_map(|directory| {
-        ["model.onnx", "model.safetensors"]
-            .map(|name| directory.join(name))
-            .into_iter()
-            .filter(|file| file.exists())
-    });
+    let files = entries.map(|entry| entry.expect("an entry").path().join("model.onnx"));
+    let files = files.filter(|file| file.exists());
     // This model selects the rows with missing values, so most of its tensors are empty, which burn does not
     // support.
     let files = files.filter(|file| !file.ends_with("knn_imputed_whole/model.onnx"));
@@ -86,7 +82,7 @@ fn no_native_kernel_runs_in_place_of_burn() {
 
 #[test]
 fn a_burn_model_runs_entirely_on_burn_and_does_so_by_default() {
-    let file = models().join("digits-burn/1/model.safetensors");
+    let file = models().join("digits-burn/1/model.onnx");
     assert_eq!(load(&file, None).backend(), Backend::Ndarray);
     for backend in burn_backends() {
         let model = load(&file, Some(backend));

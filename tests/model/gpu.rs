@@ -31,8 +31,8 @@ fn alike(given: &[Tensor], expected: &[Tensor]) {
 
 #[test]
 fn batches_of_every_size_give_what_the_cpu_gives() {
-    let file = std::fs::read(models().join("digits-burn/1/model.safetensors")).expect("a bundled model");
-    let [gpu, cpu] = [Backend::Wgpu, Backend::Native].map(|backend| load(backend, &file, Format::Burn));
+    let file = std::fs::read(models().join("digits-burn/1/model.onnx")).expect("a bundled model");
+    let [gpu, cpu] = [Backend::Wgpu, Backend::Native].map(|backend| load(backend, &file, Format::Onnx));
     for count in [1, 2, 7, 64, 1000, 4096] {
         let rows = rows(count, 64);
         alike(&gpu.run(&[rows.view()]).expect("it runs"), &cpu.run(&[rows.view()]).expect("it runs"));

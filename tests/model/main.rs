@@ -1,8 +1,8 @@
 //! Models as their libraries export them: the engine gives what the libraries predict.
 //!
 //! The fixtures are a part of what `exports.py` writes, and in `native` of what `natives.py` writes; run them
-//! for all. Those of burn (`burn_*`) are written by the program `layers` of models/digits-burn/train, those
-//! in `exported/torch` by `torch_exports.py`, and those in `exported/keras` by `keras_exports.py`.
+//! for all. Those in `exported/torch` are written by `torch_exports.py`, and those in `exported/keras` by
+//! `keras_exports.py`.
 
 mod backends;
 #[cfg(feature = "gpu")]
@@ -41,7 +41,7 @@ fn every_export_gives_what_its_library_predicts() {
         let report = verify_dirs(&[fixtures()], tolerance, &options).expect("fixtures");
         let failed: Vec<_> = report.cases.iter().filter(|case| !case.message.is_empty()).collect();
         assert!(report.all_ok(), "{backend}: {failed:#?}");
-        assert_eq!(report.ok, 64);
+        assert_eq!(report.ok, 62);
     }
 }
 

@@ -51,7 +51,7 @@ pub struct VersionStatus {
     pub version: u32,
     /// The digest of the model file, in hexadecimal.
     pub digest: String,
-    /// The format: `onnx`, `xgboost`, `lightgbm` or `burn`.
+    /// The format: `onnx`, `xgboost` or `lightgbm`.
     pub kind: String,
     /// The backend that its manifest names. Absent: the node's setting, or else the default of the format.
     pub backend: Option<String>,

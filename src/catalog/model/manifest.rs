@@ -310,7 +310,7 @@ library = "scikit-learn==1.7"
             Ok(Rewrite::Inputs("max_tokens = 8".into()))
         );
         for (from, to, says) in [
-            ("\"onnx\"", "\"burn\"", "need kind"),
+            ("\"onnx\"", "\"xgboost\"", "need kind"),
             ("[\"a\"]", "[]", "one feature, or two"),
             ("t.json", "../t.json", "is not a path"),
             ("labels =", "normalize = true\nlabels =", "both an embedding and classes"),

@@ -137,8 +137,6 @@ pub enum ModelKind {
     Xgboost,
     /// LightGBM text.
     Lightgbm,
-    /// Burn record.
-    Burn,
 }
 
 /// One input of a model.
@@ -217,7 +215,6 @@ impl fmt::Display for ModelKind {
             ModelKind::Onnx => "onnx",
             ModelKind::Xgboost => "xgboost",
             ModelKind::Lightgbm => "lightgbm",
-            ModelKind::Burn => "burn",
         })
     }
 }

@@ -63,8 +63,8 @@ use crate::{clock::now, model::read_model};
     after_help = "Example:\n  embergrid init churn.onnx --rows customers.csv --map customers --out customers"
 )]
 pub(super) struct Init {
-    /// The model: an ONNX file, the safetensors file of a burn module, a model file of XGBoost or LightGBM,
-    /// an MLflow directory, or a directory from Hugging Face or an ONNX file in it.
+    /// The model: an ONNX file, a model file of XGBoost or LightGBM, an MLflow directory, or a directory from
+    /// Hugging Face or an ONNX file in it.
     model: PathBuf,
     /// A CSV file of sample rows, with a header.
     #[arg(long, value_name = "FILE")]

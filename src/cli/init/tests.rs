@@ -324,7 +324,7 @@ fn bundled_models_bind_without_an_edit() {
     for (model, rows, scores) in [
         ("models/breast-cancer/1/model.onnx", "models/breast-cancer/data.csv", 1),
         ("models/digits/1/model.onnx", "models/digits/data.csv", 10),
-        ("models/digits-burn/1/model.safetensors", "models/digits/data.csv", 10),
+        ("models/digits-burn/1/model.onnx", "models/digits/data.csv", 10),
     ] {
         let format = embergrid_engine::Format::of(model.as_ref());
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");

@@ -32,7 +32,7 @@ use crate::{
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid model verify models/ --rtol 1e-5 --atol 1e-5")]
 pub(super) struct Verify {
-    /// Directories to search, recursively, for `model.onnx`, `.safetensors`, `.json`, `.ubj` or `.txt` with
+    /// Directories to search, recursively, for `model.onnx`, `.json`, `.ubj` or `.txt` with
     /// `test_data_set_*`. With `--expect`: one model file or version directory.
     #[arg(required = true, value_name = "DIR")]
     dirs: Vec<PathBuf>,

@@ -15,7 +15,7 @@ pub(crate) const IS_EMBEDDING: &str = "embergrid.is_embedding";
 
 /// Marks the embedding lookups in all graphs and functions of the model.
 pub(super) fn mark_lookups(model: &mut ModelProto) {
-    if model.producer_name != "pytorch" {
+    if model.producer_name != b"pytorch" {
         return;
     }
 
@@ -70,7 +70,7 @@ mod tests {
         let input = vec![port("x", element::INT64)];
         let file = ModelProto {
             ir_version: 8,
-            producer_name: producer.to_owned(),
+            producer_name: producer.into(),
             opset_import: vec![OperatorSetIdProto { domain: String::new(), version: 20 }],
             graph: Some(GraphProto { input, initializer: vec![weights], ..graph(vec![gather]) }),
             functions: Vec::new(),

@@ -24,10 +24,13 @@ use prost::Message;
 pub(super) use scan::{scan_sequence, scan_tensor};
 pub(super) use tensor::{byte_strings, dtype, element_name, raw, tensor};
 
-use super::{Error, Format, Limits, graph::Graph, processing};
+use super::{Backend, Error, Format, Limits, contents::Decoded, processing};
+
+/// The `producer_name` of a file that was exported from a burn module. Such a model runs on burn by default.
+const BURN_PRODUCER: &[u8] = b"embergrid-burn";
 
 /// Reads an ONNX model and builds its graph: sorted, names resolved, types not yet inferred.
-pub(super) fn decode(bytes: &[u8], limits: &Limits) -> Result<Graph, Error> {
+pub(super) fn decode(bytes: &[u8], limits: &Limits) -> Result<Decoded, Error> {
     if bytes.is_empty() {
         return Err(unreadable("the file is empty"));
     }
@@ -35,10 +38,12 @@ pub(super) fn decode(bytes: &[u8], limits: &Limits) -> Result<Graph, Error> {
     let census = scan::scan(bytes, limits)?;
     let mut model = proto::ModelProto::decode(bytes).map_err(|error| unreadable(error.to_string()))?;
     embedding::mark_lookups(&mut model);
+    let backend = if model.producer_name == BURN_PRODUCER { Backend::Ndarray } else { Backend::Native };
 
     let mut graph = build::graph(model, census, limits)?;
     processing::type_images(&mut graph);
-    Ok(graph)
+    let operators = graph.operators().into_iter().map(ToString::to_string).collect();
+    Ok(Decoded { graph, operators, features: Vec::new(), categories: Vec::new(), backend })
 }
 
 fn unreadable(reason: impl Into<String>) -> Error {

@@ -7,8 +7,9 @@ use prost::Message;
 pub(crate) struct ModelProto {
     #[prost(int64, tag = "1")]
     pub(crate) ir_version: i64,
-    #[prost(string, tag = "2")]
-    pub(crate) producer_name: String,
+    /// Bytes, so that a name that is not UTF-8 does not make the file unreadable.
+    #[prost(bytes = "vec", tag = "2")]
+    pub(crate) producer_name: Vec<u8>,
     #[prost(message, repeated, tag = "8")]
     pub(crate) opset_import: Vec<OperatorSetIdProto>,
     #[prost(message, optional, tag = "7")]

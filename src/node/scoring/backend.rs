@@ -1,5 +1,5 @@
 //! Selects the backend that runs a model, such as the native CPU code or a GPU. The model's own choice comes
-//! first, then the node's setting, then the default of the model's format.
+//! first, then the node's setting, then the default for the model's file.
 
 use embergrid_catalog::BackendKind;
 use embergrid_engine::Options;

@@ -8,7 +8,6 @@ use embergrid_engine::Format;
 pub fn format_of(kind: ModelKind) -> Format {
     match kind {
         ModelKind::Onnx => Format::Onnx,
-        ModelKind::Burn => Format::Burn,
         ModelKind::Xgboost => Format::Xgboost,
         ModelKind::Lightgbm => Format::Lightgbm,
     }
@@ -18,7 +17,6 @@ pub fn format_of(kind: ModelKind) -> Format {
 pub fn kind_of(format: Format) -> ModelKind {
     match format {
         Format::Onnx => ModelKind::Onnx,
-        Format::Burn => ModelKind::Burn,
         Format::Xgboost => ModelKind::Xgboost,
         Format::Lightgbm => ModelKind::Lightgbm,
     }

@@ -262,16 +262,27 @@ mod tests {
 
     use super::*;
 
+    /// An ONNX file that applies Relu to rows of `width` floats. The numbers are the tags of `onnx.proto`.
+    fn relu(width: u64) -> Vec<u8> {
+        // Every message here is shorter than 128 bytes, so its length takes one byte.
+        let field = |tag: u8, content: &[u8]| [&[(tag << 3) | 2, content.len() as u8], content].concat();
+        // A varint has seven bits in each byte, and the high bit set in all but the last.
+        let mut size = vec![0x08];
+        size.extend((0..7).map(|at| (width >> (7 * at)) as u8 | 0x80));
+        size.push(0);
+
+        let shape = [field(1, &field(2, b"rows")), field(1, &size)].concat();
+        let floats = field(2, &field(1, &[&[0x08, 1], &field(2, &shape)[..]].concat()));
+        let port = |name: &[u8]| [&field(1, name)[..], &floats].concat();
+        let node = [field(1, b"x"), field(2, b"y"), field(4, b"Relu")].concat();
+        let graph = [field(1, &node), field(11, &port(b"x")), field(12, &port(b"y"))].concat();
+        [field(8, &[0x10, 17]), field(7, &graph)].concat()
+    }
+
     #[test]
     fn a_width_that_no_row_has_takes_no_memory() {
         let of = |width: u64| {
-            let layers = format!(
-                "format = 1\ninput = {{ name = \"x\", width = {width} }}\nlayers = [{{ kind = \"relu\" }}]\n\
-                 output = {{ name = \"y\" }}"
-            );
-            let header = serde_json::json!({ "__metadata__": { "embergrid": layers } }).to_string();
-            let file = [&(header.len() as u64).to_le_bytes(), header.as_bytes()].concat();
-            let model = Model::load(&file, Format::Burn, &Options::default()).expect("it loads");
+            let model = Model::load(&relu(width), Format::Onnx, &Options::default()).expect("it loads");
             Signature::of(&model, None)
         };
         assert_eq!(of(1).expect("one feature").inputs[0].width, 1);
