@@ -4,7 +4,7 @@
 //! A model runs either as a *plan*, which interprets one operator at a time on the engine's own kernels or on
 //! the burn library, or as a *columnar program*, which is compiled from the whole graph.
 
-use std::{fmt, str::FromStr};
+use std::{collections::BTreeSet, fmt, str::FromStr};
 
 use embergrid_types as types;
 
@@ -100,8 +100,8 @@ impl FromStr for Backend {
 
 /// The way a loaded model is executed. Displayed as one line.
 ///
-/// The counts are of the optimised graph. A branch or loop counts as one native operator, whatever its body
-/// runs on.
+/// The operators are those of the optimised graph, in the order in which they run. A branch or loop is one
+/// native operator, whatever its body runs on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Execution {
     /// The model's backend.
@@ -109,9 +109,9 @@ pub struct Execution {
     /// The executor that runs it.
     pub executor: Executor,
     /// Operators that run on burn.
-    pub burn_operators: usize,
+    pub burn_operators: Vec<String>,
     /// Operators that run on native kernels.
-    pub native_operators: usize,
+    pub native_operators: Vec<String>,
     /// The reason why it runs row by row, if it does so to isolate the rows.
     pub batch_dependence: Option<BatchDependence>,
 }
@@ -137,20 +137,30 @@ impl fmt::Display for Execution {
         }
         let Executor::Plan { obstacle } = executor else { return write!(f, "{backend}: columnar program") };
 
-        let plural = if *burn == 1 { "" } else { "s" };
+        let plural = if burn.len() == 1 { "" } else { "s" };
         if *backend != Backend::Native {
-            return write!(f, "{backend}: {burn} operator{plural} on burn, {native} on native kernels");
+            write!(f, "{backend}: {} operator{plural} on burn{}", burn.len(), names(burn))?;
+            return write!(f, ", {} on native kernels{}", native.len(), names(native));
         }
 
         write!(f, "{backend}: operator by operator")?;
-        if *burn > 0 {
-            write!(f, " ({burn} operator{plural} on burn-ndarray)")?;
+        if !burn.is_empty() {
+            write!(f, " ({} operator{plural} on burn-ndarray)", burn.len())?;
         }
         if let Some(obstacle) = obstacle {
             write!(f, ", because {obstacle}")?;
         }
         Ok(())
     }
+}
+
+/// The distinct names of operators in parentheses, after a space; nothing if there is none.
+fn names(operators: &[String]) -> String {
+    if operators.is_empty() {
+        return String::new();
+    }
+    let distinct: BTreeSet<&str> = operators.iter().map(String::as_str).collect();
+    format!(" ({})", Vec::from_iter(distinct).join(", "))
 }
 
 #[cfg(test)]
@@ -164,6 +174,19 @@ mod tests {
         }
         let error = "natve".parse::<Backend>().unwrap_err();
         assert_eq!(error.to_string(), "no backend `natve` (did you mean `native`?)");
+    }
+
+    #[test]
+    fn an_execution_on_burn_names_the_operators_of_each_side() {
+        let execution = Execution {
+            backend: Backend::Ndarray,
+            executor: Executor::Plan { obstacle: None },
+            burn_operators: ["Gemm", "Relu", "Gemm"].map(str::to_owned).into(),
+            native_operators: vec!["TopK".to_owned()],
+            batch_dependence: None,
+        };
+        let line = "ndarray: 3 operators on burn (Gemm, Relu), 1 on native kernels (TopK)";
+        assert_eq!(execution.to_string(), line);
     }
 
     #[cfg(not(feature = "gpu"))]

@@ -152,12 +152,23 @@ impl Model {
 
     /// Describes what executes it.
     pub fn execution(&self) -> Execution {
-        let (burn, native) = self.plan.count_steps();
-        let (executor, burn_operators, native_operators) = match &self.columnar {
-            Some(Ok(_)) => (Executor::Columnar, 0, burn + native),
-            Some(Err(obstacle)) => (Executor::Plan { obstacle: Some(obstacle.clone()) }, burn, native),
-            None => (Executor::Plan { obstacle: None }, burn, native),
+        let executor = match &self.columnar {
+            Some(Ok(_)) => Executor::Columnar,
+            Some(Err(obstacle)) => Executor::Plan { obstacle: Some(obstacle.clone()) },
+            None => Executor::Plan { obstacle: None },
         };
+
+        let mut burn_operators = Vec::new();
+        let mut native_operators = Vec::new();
+        for (operator, runs_on) in self.plan.operators() {
+            // A columnar program is native throughout.
+            if runs_on == RanOn::Burn && executor != Executor::Columnar {
+                burn_operators.push(operator.to_owned());
+            } else {
+                native_operators.push(operator.to_owned());
+            }
+        }
+
         Execution {
             backend: self.backend,
             executor,

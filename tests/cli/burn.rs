@@ -83,5 +83,7 @@ fn local_commands_use_the_backend_of_the_manifest_unless_the_flag_overrides_it()
     assert_eq!(verified["cases"][0]["backend"], "ndarray");
     let executor = &run(&["--json", "model", "show", copy]).json()["executor"];
     assert_eq!((&executor["backend"], &executor["kind"]), (&json!("native"), &json!("columnar")));
-    assert_eq!(executor["burn_operators"], 0);
+    assert_eq!(executor["burn_operators"], json!([]));
+    let shown = run(&["--json", "model", "show", MODEL]).json();
+    assert_eq!(shown["executor"]["burn_operators"], shown["steps"]);
 }

@@ -64,7 +64,7 @@ fn no_native_kernel_runs_in_place_of_burn() {
             assert_eq!(execution.executor, Executor::Plan { obstacle: None });
             let (burn, native): (Vec<_>, Vec<_>) = steps.into_iter().partition(|step| step.1 == RanOn::Burn);
             // Every node that the table assigns to burn ran there. A model for one row repeats its steps.
-            let planned = (execution.burn_operators, execution.native_operators);
+            let planned = (execution.burn_operators.len(), execution.native_operators.len());
             assert_eq!(burn.len() * planned.1, native.len() * planned.0, "{file:?} on {backend}: {native:?}");
             // A GPU leaves 64-bit floats to the CPU.
             let misplaced =
@@ -88,8 +88,9 @@ fn a_burn_model_runs_entirely_on_burn_and_does_so_by_default() {
         let model = load(&file, Some(backend));
         let steps = trace(&file, &model);
         assert!(steps.len() > 2 && steps.iter().all(|step| step.1 == RanOn::Burn), "{backend}: {steps:?}");
-        let line = format!("{backend}: {} operators on burn, 0 on native kernels", steps.len());
-        assert_eq!(model.execution().to_string(), line);
+        let execution = model.execution();
+        assert!(execution.burn_operators.iter().eq(steps.iter().map(|step| &step.0)), "{execution:?}");
+        assert!(execution.to_string().ends_with("), 0 on native kernels"), "{execution}");
     }
     let native = load(&file, Some(Backend::Native));
     assert!(trace(&file, &native).iter().all(|step| step.1 == RanOn::Native));

@@ -67,10 +67,12 @@ impl Plan {
             .map_err(|panic| Error::panic(self.routine.place(at), &*panic))?
     }
 
-    /// The numbers of steps that run on burn and on native kernels.
-    pub(crate) fn count_steps(&self) -> (usize, usize) {
-        let on_burn = self.routine.steps.iter().filter(|step| step.kernel.is_on_burn()).count();
-        (on_burn, self.routine.steps.len() - on_burn)
+    /// The operator of each step, and what is planned to run it.
+    pub(crate) fn operators(&self) -> impl Iterator<Item = (&str, RanOn)> {
+        self.routine.steps.iter().map(|step| {
+            let runs_on = if step.kernel.is_on_burn() { RanOn::Burn } else { RanOn::Native };
+            (step.operator.as_str(), runs_on)
+        })
     }
 
     /// Evaluates the kernel of the node with index `step` on its own.
