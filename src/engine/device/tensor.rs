@@ -4,7 +4,7 @@
 //! method works out the shape of its result, charges the thread's memory and work budget for it, and only
 //! then calls the device. [`Fault::Unsupported`] tells the caller that a native kernel may still succeed.
 
-use std::{ops::Range, sync::Arc};
+use std::{borrow::Cow, ops::Range, sync::Arc};
 
 use super::{AlongAxis, Binary, Device, Fault, Handle, Layer, MAX_RANK, Movement, Unary, Update};
 use crate::{
@@ -37,8 +37,8 @@ fn count(shape: &[usize]) -> usize {
 }
 
 /// The shape that the device stores.
-fn stored(shape: &[usize]) -> Vec<usize> {
-    if (1..=MAX_RANK).contains(&shape.len()) { shape.to_vec() } else { vec![count(shape)] }
+fn stored(shape: &[usize]) -> Cow<'_, [usize]> {
+    if (1..=MAX_RANK).contains(&shape.len()) { Cow::Borrowed(shape) } else { Cow::Owned(vec![count(shape)]) }
 }
 
 fn check_rank(shape: &[usize]) -> Result<(), Fault> {
@@ -107,8 +107,23 @@ impl DeviceTensor {
         if self.is_on_cpu() { budget::work(units) } else { Ok(()) }
     }
 
-    /// Charges the budget for a result, and for `scratch` bytes while it is computed; then computes it.
+    /// Like [`Self::compute_as_stored`], for a primitive whose result may have another shape or layout.
     fn compute(
+        &self,
+        (shape, dtype): (&[usize], DType),
+        scratch: usize,
+        primitive: &dyn Fn(&dyn Device) -> Option<Handle>,
+    ) -> Result<Self, Fault> {
+        // The reshape restores row-major layout, which may take a copy.
+        let copy = count(shape).saturating_mul(dtype.size());
+        self.compute_as_stored((shape, dtype), scratch.max(copy), &|device| {
+            device.rearrange(Movement::Reshape(&stored(shape)), &primitive(device)?)
+        })
+    }
+
+    /// Charges the budget for a result, and for `scratch` bytes while it is computed; then computes it. The
+    /// result of the primitive must have the [stored] shape, and row-major layout.
+    fn compute_as_stored(
         &self,
         (shape, dtype): (&[usize], DType),
         scratch: usize,
@@ -122,12 +137,10 @@ impl DeviceTensor {
             budget::work(CALL_WORK)?;
             budget::computed(count(shape))?;
         }
-        // The reshape below restores row-major layout, which may take a copy.
-        budget::check_memory(bytes.saturating_add(scratch.max(bytes)))?;
+        budget::check_memory(bytes.saturating_add(scratch))?;
         budget::add(bytes);
 
-        let result = primitive(self.device).ok_or(NO_PRIMITIVE)?;
-        let handle = self.device.rearrange(Movement::Reshape(&stored(shape)), &result).ok_or(NO_PRIMITIVE)?;
+        let handle = primitive(self.device).ok_or(NO_PRIMITIVE)?;
         Ok(DeviceTensor { device: self.device, handle, shape: shape.to_vec(), dtype })
     }
 
@@ -146,7 +159,12 @@ impl DeviceTensor {
 
     /// Adds leading dimensions of size one up to `rank`.
     pub(crate) fn with_rank(&self, rank: usize) -> Result<Self, Fault> {
-        let shape = [&vec![1; rank.saturating_sub(self.shape.len())][..], &self.shape].concat();
+        if rank <= self.shape.len() {
+            check_rank(&self.shape)?;
+            return Ok(self.clone());
+        }
+
+        let shape = [&vec![1; rank - self.shape.len()][..], &self.shape].concat();
         check_rank(&shape)?;
         self.reshape(&shape)
     }
@@ -251,7 +269,8 @@ impl DeviceTensor {
             matches!(op, Unary::IsNan | Unary::EqualTo(_) | Unary::LessThan(_) | Unary::GreaterThan(_));
         let dtype = if is_test { DType::Bool } else { self.dtype };
         // burn builds activations from several primitives, which need temporaries.
-        self.compute((&self.shape, dtype), 2 * self.bytes(), &|device| device.unary(op, &self.handle))
+        let scratch = 2 * self.bytes();
+        self.compute_as_stored((&self.shape, dtype), scratch, &|device| device.unary(op, &self.handle))
     }
 
     /// Applies functions one after the other.
@@ -337,6 +356,16 @@ impl DeviceTensor {
         let others = others.iter().map(|other| Some(&other.as_ref()?.handle));
         let inputs: Vec<_> = [Some(&self.handle)].into_iter().chain(others).collect();
         let scratch = scratch.saturating_add(count(shape)).saturating_mul(self.dtype.size());
-        self.compute((shape, self.dtype), scratch, &|device| device.layer(op, &inputs))
+        let layer = |device: &dyn Device| device.layer(op, &inputs);
+
+        // The product of two matrices is a row-major matrix. Skipping the reshape matters for small layers.
+        if matches!(op, Layer::MatMul)
+            && self.shape.len() == 2
+            && shape.len() == 2
+            && shape[0] == self.shape[0]
+        {
+            return self.compute_as_stored((shape, self.dtype), scratch, &layer);
+        }
+        self.compute((shape, self.dtype), scratch, &layer)
     }
 }
