@@ -56,6 +56,7 @@ const FENCED: &[(&str, &[&str])] = &[
     ("burn_ndarray", &["engine"]),
     ("burn_wgpu", &["engine"]),
     ("dashmap::", &["store"]),
+    ("image_webp", &["engine"]),
     ("openraft::", &["control"]),
     ("quinn", &["net"]),
     ("rcgen::", &["net"]),

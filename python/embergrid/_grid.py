@@ -111,7 +111,7 @@ class Grid:
             sample: Rows as the model takes them. They name the features. The first 1,000 are compared, and so are rows
                 that are generated from them. The elements of an array's rows are called `x0`, `x1`, .., and so are
                 those of a tuple of tensors, the arguments of a PyTorch module. Of texts the first
-                32 rows are compared, and of images, which are the bytes of JPEG or PNG files, the first 16.
+                32 rows are compared, and of images, the bytes of JPEG, PNG or WebP files, the first 16.
             features: The sample's columns that the model reads, in its order; by default all that it knows. They fill
                 a network's inputs in row-major order. A column of vectors gives all its elements, also to an estimator
                 that was fitted on an array; then no feature may be null.

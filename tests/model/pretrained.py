@@ -12,7 +12,7 @@ from pathlib import Path
 import numpy as np
 import onnxruntime
 from onnx import TensorProto, helper, numpy_helper
-from PIL import Image
+from PIL import Image, ImageOps
 from tokenizers import Regex, Tokenizer, models, normalizers, pre_tokenizers, processors, trainers
 from torchvision import transforms
 
@@ -179,10 +179,14 @@ def image_files():
     def wide(colour, channels, high):
         return png(6, 5, 16, colour, [line.astype(">u2").tobytes() for line in RANDOM.integers(0, high, (5, 6 * channels))])
 
+    def turned(orientation, endian=">"):
+        exif = Image.Exif()
+        exif.endian = endian
+        exif[0x0112] = orientation
+        return exif
+
     photo = noise(4, 3).resize((37, 23), Image.BICUBIC)
-    sideways = Image.Exif()
-    sideways[0x0112] = 6
-    return {
+    files = {
         "rgb.png": saved(noise(21, 13), "PNG"),
         "alpha.png": saved(noise(5, 7, 4), "PNG"),
         "grey.png": saved(noise(13, 17).convert("L"), "PNG"),
@@ -196,7 +200,28 @@ def image_files():
         "progressive.jpg": saved(photo, "JPEG", progressive=True, subsampling=0),
         "grey.jpg": saved(photo.convert("L"), "JPEG", optimize=True),
         "cmyk.jpg": saved(Image.merge("CMYK", [*photo.split(), photo.convert("L")]), "JPEG", optimize=True),
-        "sideways.jpg": saved(photo, "JPEG", optimize=True, exif=sideways),
+        "sideways.jpg": saved(photo, "JPEG", optimize=True, exif=turned(6)),
+    }
+
+    # These have a generator of their own, which leaves the numbers of the other fixtures as they are.
+    random = np.random.default_rng(113)
+    rgba = Image.fromarray(random.integers(0, 256, (9, 14, 4), np.uint8))
+    rgb, smooth = rgba.convert("RGB"), rgba.resize((37, 23), Image.BICUBIC)
+    # Regions with different statistics make the encoder use several groups of prefix codes.
+    regions = random.integers(0, 2, (96, 96, 3), np.uint8) * 3
+    regions[48:] = random.integers(0, 8, (48, 96, 3), np.uint8) * 32
+    plain, exif = saved(rgb, "PNG"), b"eXIf" + turned(8).tobytes()[6:]
+    late = struct.pack(f">I{len(exif)}sI", len(exif) - 4, exif, zlib.crc32(exif))
+    return files | {
+        **{f"turned_{value}.png": saved(rgb, "PNG", exif=turned(value, "<>"[value % 2])) for value in range(1, 10)},
+        "turned_late.png": plain[:-12] + late + plain[-12:],
+        "turned_xmp.jpg": saved(smooth.convert("RGB"), "JPEG", optimize=True, xmp=b'<x tiff:Orientation="5"/>'),
+        "turned.webp": saved(rgb, "WEBP", lossless=True, exif=turned(7), xmp=b"<tiff:Orientation>3</tiff:Orientation>"),
+        "lossy.webp": saved(smooth.convert("RGB"), "WEBP"),
+        "lossy_alpha.webp": saved(smooth, "WEBP"),
+        "alpha.webp": saved(rgba, "WEBP", lossless=True),
+        "palette.webp": saved(rgb.quantize(3).convert("RGB"), "WEBP", lossless=True),
+        "groups.webp": saved(Image.fromarray(regions), "WEBP", lossless=True, method=6, quality=100),
     }
 
 
@@ -212,7 +237,7 @@ def images():
     expected = {}
     for name, file in image_files().items():
         write(f"images/{name}", file)
-        image = Image.open(io.BytesIO(file)).convert("RGB")
+        image = ImageOps.exif_transpose(Image.open(io.BytesIO(file))).convert("RGB")
         squashed = image.resize((11, 7), Image.BILINEAR).crop((3, 1, 7, 5))
         logits = session.run(None, {"image": normalize(crop(image)).numpy()[None]})[0]
         cropped, squashed = (np.asarray(it).transpose(2, 0, 1).ravel().tolist() for it in (crop(image), squashed))

@@ -216,7 +216,7 @@ fn images_give_the_pixels_of_pillow() {
         for (name, expected) in json("images.json").as_object().unwrap() {
             let pixels = decode(&model, file(&format!("images/{name}"))).expect(name);
             // JPEG leaves the rounding of a decoder open.
-            let levels = if name.ends_with(".png") { 0.0 } else { 2.0 };
+            let levels = if name.ends_with(".jpg") { 2.0 } else { 0.0 };
             let difference = difference(&pixels[0], &expected[key]);
             assert!(difference < levels + 0.01, "{name}, {key}: {difference}");
         }
@@ -235,7 +235,7 @@ fn bombs_and_other_formats_are_refused_before_their_pixels() {
         (huge, "the image has 61,680 x 61,680 pixels"),
         (file("images/large.png"), "2,000 x 2,000 pixels is too large to decode: the memory in bytes"),
         (scans, "too large to decode: the number of elementary operations"),
-        (b"GIF89a".to_vec(), "expected a JPEG or a PNG file, got a GIF"),
+        (b"GIF89a".to_vec(), "expected a JPEG, a PNG or a WebP file, got a GIF"),
         (Vec::new(), "got no bytes"),
     ] {
         let error = decode(&model, bytes).expect_err(says).to_string();
@@ -244,10 +244,44 @@ fn bombs_and_other_formats_are_refused_before_their_pixels() {
     assert!(decode(&model, file("images/chunks.png")).is_ok());
 }
 
+/// A WebP file of one chunk.
+fn webp(kind: &[u8; 4], body: &[u8]) -> Vec<u8> {
+    let length = body.len() as u32;
+    [&b"RIFF"[..], &(length + 12).to_le_bytes(), b"WEBP", kind, &length.to_le_bytes(), body].concat()
+}
+
+#[test]
+fn a_webp_is_refused_before_it_takes_more_than_its_canvas_says() {
+    let model = decoder(CROPPED, Limits { memory: 1 << 20, ..Limits::default() }).unwrap();
+
+    // The lossless stream of one pixel has no transform and no cache, and an entropy image of one pixel. Each
+    // of its five codes has one symbol: 255 for green and for red, which names the group 65,535.
+    let mut fields = vec![(0x2f, 8), (0, 32), (0b100, 3), (0, 3), (0, 1)];
+    fields.extend([255, 255, 0, 0, 0].into_iter().flat_map(|symbol| [(0b101, 3), (symbol, 8)]));
+    let mut stream = 0_u128;
+    for (value, bits) in fields.into_iter().rev() {
+        stream = (stream << bits) | value;
+    }
+
+    let mut wide_frame = file("images/lossy_alpha.webp");
+    let start_code = wide_frame.windows(3).position(|code| code == [0x9d, 0x01, 0x2a]).unwrap();
+    wide_frame[start_code + 3..start_code + 7].fill(0x3f);
+
+    for (bytes, says) in [
+        (webp(b"VP8L", &stream.to_le_bytes()), "too large to decode, with its tables"),
+        (webp(b"VP8L", &[0x2f, 0xff, 0xff, 0xff, 0x0f, 0]), "the image has 16,384 x 16,384 pixels"),
+        (wide_frame, "its frame does not have the size of its canvas"),
+        (webp(b"ANMF", &[]), "the WebP is an animation"),
+    ] {
+        let error = decode(&model, bytes).expect_err(says).to_string();
+        assert!(error.contains(says), "{error}");
+    }
+}
+
 #[test]
 fn a_truncated_image_is_refused_and_a_damaged_one_never_panics() {
     let model = decoder(CROPPED, Limits { memory: 1 << 20, ..Limits::default() }).unwrap();
-    for name in ["palette.png", "photo.jpg", "progressive.jpg"] {
+    for name in ["palette.png", "photo.jpg", "progressive.jpg", "lossy_alpha.webp", "turned.webp"] {
         let whole = file(&format!("images/{name}"));
         let complete = decode(&model, file(&format!("images/{name}")));
         for at in (0..whole.len()).step_by(3) {

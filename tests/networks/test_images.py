@@ -102,7 +102,9 @@ def test_a_pipeline_keeps_its_processor(grid, name, processor):
     config = transformers.ResNetConfig(embedding_size=4, hidden_sizes=[8], depths=[1], num_labels=3)
     model = transformers.ResNetForImageClassification(config).eval()
     classify = transformers.pipeline("image-classification", model, image_processor=processor())
-    with pytest.warns(match="EXIF"):
-        grid.deploy(name, classify, sample=PHOTOS["PNG"], tolerance=1e-3)
+    sideways = Image.Exif()
+    sideways[0x0112] = 6
+    turned = saved(Image.open(FILES[0]), "WEBP", lossless=True, exif=sideways)
+    grid.deploy(name, classify, sample=frame([*PHOTOS["PNG"]["photo"], turned]), tolerance=1e-3)
     [best, *_] = classify(str(FILES[0]))
     assert grid.predict(name, PHOTOS["PNG"].head(1)).iloc[0].tolist() == [best["label"], pytest.approx(best["score"], abs=1e-3)]

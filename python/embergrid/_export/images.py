@@ -10,7 +10,7 @@ from typing import Any
 
 import numpy as np
 import pandas as pd
-from PIL import Image
+from PIL import Image, ImageOps
 
 from ..errors import ExportError
 from .package import Input, Media
@@ -82,5 +82,5 @@ def rows(sample: Sample) -> Sample:
 
 
 def decode(frame: pd.DataFrame) -> list[Image.Image]:
-    """The image of each row, in RGB."""
-    return [Image.open(io.BytesIO(file)).convert("RGB") for file in frame.iloc[:, 0]]
+    """The image of each row, upright and in RGB."""
+    return [ImageOps.exif_transpose(Image.open(io.BytesIO(file))).convert("RGB") for file in frame.iloc[:, 0]]

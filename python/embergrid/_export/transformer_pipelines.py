@@ -1,7 +1,6 @@
 """The pipelines of transformers that give one result for a text or an image."""
 
 import copy
-import warnings
 from collections.abc import Callable
 from typing import Any
 
@@ -75,7 +74,6 @@ def _classify_images(pipeline: Any, sample: Sample) -> Package:
     sample, transform = images.rows(sample), _transform(pipeline.image_processor)
     media = transform.media(sample, lambda image: pipeline.preprocess(image)["pixel_values"][0])
     output, head = _head(pipeline)
-    warnings.warn("unlike the pipeline, the grid ignores the EXIF orientation: write photos upright", stacklevel=2)
 
     def predict(frame: Any) -> Any:
         return _scores(pipeline, pipeline(images.decode(frame), top_k=pipeline.model.config.num_labels))

@@ -121,7 +121,7 @@ pub struct TextFile {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ImageFile {
-    /// The feature with the bytes of a JPEG or PNG file.
+    /// The feature with the bytes of a JPEG, PNG or WebP file.
     pub feature: String,
     /// The size after resizing. One number is the shorter side.
     pub size: Extent,

@@ -1,4 +1,4 @@
-//! Puts an image decoder before a graph, so that a model of pixels accepts JPEG and PNG files.
+//! Puts an image decoder before a graph, so that a model of pixels accepts JPEG, PNG and WebP files.
 //!
 //! This file only edits the ONNX model. It replaces the input of pixels by an input of files and a
 //! `DecodeImage` node, whose attributes hold the [`Image`] options. That operator decodes the files when the
@@ -18,8 +18,8 @@ use crate::{
 /// The largest side that an image is resized to, in pixels.
 const MAX_SIZE: usize = 4_096;
 
-/// The steps from an image file to a tensor: convert to RGB, resize, crop the centre, scale to 0..1,
-/// normalise.
+/// The steps from an image file to a tensor: turn upright, convert to RGB, resize, crop the centre, scale to
+/// 0..1, normalise.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Image {
     /// The size after resizing.

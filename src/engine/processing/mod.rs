@@ -22,7 +22,7 @@ use crate::{Dim, Limits, budget::Budget, onnx::edit::Editor};
 
 /// The input of texts: `str [rows, 1]`, or `[rows, 2]` for pairs.
 pub const TEXT: &str = "text";
-/// The input of JPEG and PNG files: `bytes [rows, 1]`.
+/// The input of JPEG, PNG and WebP files: `bytes [rows, 1]`.
 pub const IMAGE: &str = "image";
 /// The output of [`Head::Embedding`]: `f32 [rows, N]`.
 pub const EMBEDDING: &str = "embedding";

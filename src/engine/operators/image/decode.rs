@@ -1,5 +1,6 @@
-//! Decodes JPEG and PNG files to the pixels of Pillow's `Image.open(file).convert("RGB")`: alpha, colour
-//! profiles and the EXIF orientation are ignored.
+//! Decodes JPEG, PNG and WebP files to the pixels of Pillow's
+//! `ImageOps.exif_transpose(Image.open(file)).convert("RGB")`: a photo is turned upright, and alpha and
+//! colour profiles are ignored.
 //!
 //! A small file can expand to a huge image. The size in its header is therefore checked and charged to the
 //! budget, the memory and work that a run may use, before any pixel is decoded.
@@ -13,6 +14,7 @@ use zune_jpeg::{
     zune_core::{bytestream::ZCursor, colorspace::ColorSpace, options::DecoderOptions},
 };
 
+use super::{orientation::Metadata, webp};
 use crate::{
     budget,
     plan::Reason,
@@ -20,7 +22,7 @@ use crate::{
 };
 
 /// The work of decoding a pixel, and that of each further scan of a JPEG over it.
-const PIXEL_WORK: usize = 16;
+pub(super) const PIXEL_WORK: usize = 16;
 const SCAN_WORK: usize = 4;
 /// The largest side of a JPEG's blocks of pixels, to which its buffers are padded.
 const MCU_SIDE: usize = 32;
@@ -38,15 +40,15 @@ pub(super) struct Rgb {
 /// error.
 pub(super) fn decode(file: &[u8]) -> Result<Rgb, Reason> {
     let found = match file {
-        [0xff, 0xd8, 0xff, ..] => return jpeg(file),
-        [0x89, b'P', b'N', b'G', ..] => return png(file),
+        [0xff, 0xd8, 0xff, ..] => return Metadata::of_jpeg(file).turn_upright(jpeg(file)?),
+        [0x89, b'P', b'N', b'G', ..] => return Metadata::of_png(file).turn_upright(png(file)?),
+        [b'R', b'I', b'F', b'F', _, _, _, _, b'W', b'E', b'B', b'P', ..] => return webp::decode(file),
         [] => "no bytes",
         [b'G', b'I', b'F', b'8', ..] => "a GIF",
-        [b'R', b'I', b'F', b'F', ..] => "a WebP or another RIFF file",
         [_, _, _, _, b'f', b't', b'y', b'p', ..] => "a HEIC, an AVIF or a video",
         _ => "other bytes",
     };
-    Err(format!("expected a JPEG or a PNG file, got {found}"))
+    Err(format!("expected a JPEG, a PNG or a WebP file, got {found}"))
 }
 
 fn jpeg(file: &[u8]) -> Result<Rgb, Reason> {
@@ -117,7 +119,7 @@ fn png(file: &[u8]) -> Result<Rgb, Reason> {
 }
 
 /// Checks the size of an image, and reserves its pixels. The decoder needs `working_bytes` beside them.
-fn admit([height, width]: [usize; 2], working_bytes: usize, work: usize) -> Result<(), Reason> {
+pub(super) fn admit([height, width]: [usize; 2], working_bytes: usize, work: usize) -> Result<(), Reason> {
     let size = || format!("{} x {} pixels", count(width as u64), count(height as u64));
     if height.min(width) == 0 || height.max(width) > MAX_SIDE || height * width > MAX_PIXELS {
         let side = count(MAX_SIDE as u64);
@@ -134,6 +136,6 @@ fn admit([height, width]: [usize; 2], working_bytes: usize, work: usize) -> Resu
         .map_err(|reason| format!("the image of {} is too large to decode: {reason}", size()))
 }
 
-fn damaged(format: &str, error: impl Display) -> Reason {
+pub(super) fn damaged(format: &str, error: impl Display) -> Reason {
     format!("the {format} is damaged, truncated or of an unsupported kind: {}", error.to_string().trim())
 }

@@ -1,11 +1,14 @@
-//! The operator `DecodeImage`, which turns the JPEG or PNG file of one row into normalised planes
+//! The operator `DecodeImage`, which turns the JPEG, PNG or WebP file of one row into normalised planes
 //! `f32 [1, 3, height, width]`, as Pillow and torchvision compute them.
 //!
-//! This internal operator lets a model take image files as its input. It decodes the file, resizes it, crops
-//! its centre, and scales each channel by a mean and a standard deviation.
+//! This internal operator lets a model take image files as its input. It decodes the file, turns it
+//! upright, resizes it, crops its centre, and scales each channel by a mean and a standard deviation.
 
 mod decode;
+mod orientation;
+mod prefix_codes;
 mod resample;
+mod webp;
 
 use self::resample::Axis;
 use super::{Refusal, Spec};
