@@ -38,6 +38,7 @@ mod sql;
 mod storage;
 mod texts;
 mod tour;
+mod unstored;
 mod update;
 mod usage;
 mod user;

@@ -144,6 +144,10 @@ pub struct ColumnSpec {
     /// and `NAME_changes`, the times of all changes once it has been taken back.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub label: bool,
+    /// With `false`, only the models that score a write read its value, which is then discarded: the column
+    /// is null in stored rows. It must be `bytes` or `str`. By default a column is stored.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stored: Option<bool>,
     /// The least number that clients may write.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub min: Option<f64>,
@@ -192,11 +196,12 @@ impl MapSpec {
         let columns = || file.schema.iter().flat_map(Schema::columns);
         let affinity = columns().find(|column| column.is_affinity).map(|column| column.name.clone());
 
-        let data = |Column { name, kind, nullable, min, max, .. }: &Column| ColumnSpec {
+        let data = |Column { name, kind, nullable, is_stored, min, max, .. }: &Column| ColumnSpec {
             name: name.clone(),
             kind: *kind,
-            nullable: *nullable,
+            nullable: *nullable && *is_stored,
             label: file.enrichment.labels.contains(name),
+            stored: if *is_stored { None } else { Some(false) },
             min: *min,
             max: *max,
         };
@@ -318,6 +323,7 @@ impl MapSpec {
         for (index, spec) in self.columns.iter().enumerate().take(MAX_COLUMNS + 1) {
             let path = format!("columns.{index}");
             let column = Column::new(&spec.name, spec.kind).range(spec.min, spec.max);
+            let column = if spec.stored == Some(false) { column.unstored() } else { column };
             let times = self.label_times(spec, key).map_err(SpecError::at(&path))?;
             data.push((path.clone(), if spec.nullable { column.nullable() } else { column }));
             data.extend(times.into_iter().map(|time| (path.clone(), time)));

@@ -29,6 +29,9 @@ pub struct Column {
     pub is_derived: bool,
     /// Whether its value is the affinity of the row's key, the part that decides the row's partition.
     pub is_affinity: bool,
+    /// Whether stored rows have its value. If not, only the models that score a write read it, and it is null
+    /// afterwards.
+    pub is_stored: bool,
     /// The schema that introduced it. Set by [`Schema`](super::Schema).
     pub(super) since: SchemaId,
 }
@@ -45,6 +48,7 @@ impl Column {
             is_score: false,
             is_derived: false,
             is_affinity: false,
+            is_stored: true,
             since: SchemaId::default(),
         }
     }
@@ -76,6 +80,12 @@ impl Column {
     pub fn nullable(mut self) -> Self {
         self.nullable = true;
         self
+    }
+
+    /// Keeps its value out of stored rows, which have null in its place.
+    #[must_use]
+    pub fn unstored(self) -> Self {
+        Column { is_stored: false, nullable: true, ..self }
     }
 
     /// Bounds what clients may write, ends included.

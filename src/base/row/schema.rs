@@ -40,6 +40,8 @@ pub struct Schema {
     generated: SlotSet,
     /// The index of the column that is part of the key, and decides a row's partition.
     affinity: Option<usize>,
+    /// The index of the first column that is not stored.
+    first_unstored: Option<usize>,
     /// Columns with a range.
     ranged: Vec<u16>,
     /// Rolling features, context and computed columns, without hidden ones.
@@ -172,6 +174,12 @@ impl Schema {
         self.affinity
     }
 
+    /// The first column that is not stored, if there is any.
+    #[inline]
+    pub fn first_unstored(&self) -> Option<&Column> {
+        self.columns.get(self.first_unstored?)
+    }
+
     /// The number of columns that clients write. They come before those that the grid fills.
     pub fn data_columns(&self) -> usize {
         self.columns.iter().take_while(|column| !column.is_generated()).count()
@@ -294,6 +302,7 @@ impl Schema {
         let required = set(|column| !column.nullable);
         let generated = set(Column::is_generated);
         let affinity = columns.iter().position(|column| column.is_affinity);
+        let first_unstored = columns.iter().position(|column| !column.is_stored);
         let ranged = listed(&columns, |column| column.min.is_some() || column.max.is_some());
         let derived = set(|column| column.is_derived && !column.is_hidden());
 
@@ -312,6 +321,7 @@ impl Schema {
             required,
             generated,
             affinity,
+            first_unstored,
             ranged,
             derived,
             starts,
@@ -359,6 +369,9 @@ fn validate(column: &Column) -> Result<()> {
     }
     if column.is_affinity && (column.nullable || !matches!(column.kind, Kind::Str | Kind::I32 | Kind::I64)) {
         return refuse("cannot be the affinity: that takes a str, i32 or i64 which is not nullable".into());
+    }
+    if !column.is_stored && !matches!(column.kind, Kind::Bytes | Kind::Str) {
+        return refuse(format!("must be stored: only bytes and str need not be ({})", column.kind));
     }
 
     let bounds = [column.min, column.max];

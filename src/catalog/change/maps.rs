@@ -66,7 +66,42 @@ pub(crate) fn check(catalog: &Catalog, name: &str) -> Result<()> {
     let map = catalog.map(name)?;
     enrichment::check_labels_not_copied(catalog, map)?;
     enrichment::check_no_cycle(catalog, map)?;
+    check_unstored(catalog, map)?;
     Enricher::compile(map.shape(), catalog.partition_count, &|name| Ok(catalog.map(name)?.shape()))?;
+    Ok(())
+}
+
+/// Refuses the definitions that would need the value of an unstored column after its write.
+///
+/// An event is stored even if its score is late, and derived columns are computed again from stored rows.
+fn check_unstored(catalog: &Catalog, map: &Map) -> Result<()> {
+    for lookup in map.enrichment.lookups() {
+        let Some(schema) = catalog.map(&lookup.map).ok().and_then(|other| other.schema()) else { continue };
+        let mut copied = lookup.columns.iter().filter_map(|name| schema.named(name));
+        if let Some(Column { name, .. }) = copied.find(|column| !column.is_stored) {
+            return Err(Error::invalid(format!(
+                "a lookup copies `{name}`, which `{}` does not store",
+                lookup.map
+            ))
+            .hint("leave that column out of the lookup"));
+        }
+    }
+
+    let Some(schema) = map.schema() else { return Ok(()) };
+    for Column { name, .. } in schema.columns().iter().filter(|column| !column.is_stored) {
+        if map.enrichment.labels.contains(name) {
+            return Err(
+                Error::invalid(format!("the label `{name}` must be stored")).hint("leave out `stored`")
+            );
+        }
+        if map.is_event_map() || !map.enrichment.sections.is_empty() || !map.enrichment.computed.is_empty() {
+            return Err(Error::invalid(format!(
+                "`{name}` is not stored, so the map cannot have events, rolling features, context or computed \
+                 columns"
+            ))
+            .hint("give the column a map of its own, and look its scores up from this one"));
+        }
+    }
     Ok(())
 }
 
@@ -297,6 +332,9 @@ pub(super) fn changed(old: &Column, new: &Column) -> Option<String> {
     }
     if old.is_derived != new.is_derived {
         return Some(format!("is {}filled by the grid", if old.is_derived { "" } else { "not " }));
+    }
+    if old.is_stored != new.is_stored {
+        return Some(if old.is_stored { "is stored".into() } else { "is not stored".into() });
     }
     if old.nullable != new.nullable {
         return Some(if old.nullable { "is nullable".into() } else { "is not nullable".into() });

@@ -37,6 +37,7 @@ fn spec() -> MapSpec {
         kind,
         nullable,
         label: false,
+        stored: None,
         min: None,
         max: None,
     };

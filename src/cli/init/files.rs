@@ -28,6 +28,9 @@ use super::{
     table::Table,
 };
 
+/// The entry of a column that is not stored.
+const UNSTORED: &str = ", stored = false";
+
 /// Everything that `init` has found out about the model and the sample, from which the files are rendered.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sketch<'a> {
@@ -275,8 +278,9 @@ fn column_line(column: &ColumnSpec) -> String {
         bounds.filter_map(|(name, bound)| Some(format!(", {name} = {:?}", bound?))).collect();
     let nullable = if column.nullable { ", nullable = true" } else { "" };
     let label = if column.label { ", label = true" } else { "" };
+    let stored = if column.stored == Some(false) { UNSTORED } else { "" };
     format!(
-        "  {{ name = {}, type = \"{}\"{nullable}{bounds}{label} }},\n",
+        "  {{ name = {}, type = \"{}\"{nullable}{bounds}{label}{stored} }},\n",
         literal(&column.name),
         column.kind
     )

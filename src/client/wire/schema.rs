@@ -61,6 +61,7 @@ impl From<&Column> for v1::Column {
             score: column.is_score,
             rolling: column.is_derived,
             affinity: column.is_affinity,
+            unstored: !column.is_stored,
             elements,
             min: column.min,
             max: column.max,
@@ -115,6 +116,7 @@ pub(crate) fn column(wire: &v1::Column) -> Result<Column> {
     let mut column = if wire.nullable { column.nullable() } else { column };
     column.is_derived = wire.rolling;
     column.is_affinity = wire.affinity;
+    column.is_stored = !wire.unstored;
     Ok(column.range(wire.min, wire.max))
 }
 

@@ -13,7 +13,7 @@ use embergrid_api::resource::rollout::{CandidateSource, RolloutAction};
 use embergrid_catalog::{Binding, Catalog, Command, Map, RolloutChange, RolloutCommand};
 use embergrid_types::{Error, Result};
 
-use super::{Compiled, Decider, TrafficSplit, chain, compile, reasons, rollback, vectors};
+use super::{Compiled, Decider, TrafficSplit, chain, compile, reasons, rollback, unstored, vectors};
 
 /// Compiles the bindings of one map that have a model, in topological order: each follows those whose scores
 /// it reads.
@@ -47,6 +47,7 @@ pub fn admit(catalog: &Catalog, command: &Command) -> Result<Catalog> {
     // A candidate is checked in the catalog that its promotion would lead to.
     for stable in after.bindings() {
         let Some(candidate) = &stable.candidate else { continue };
+        unstored::check_no_candidate(after.map(&stable.spec.map)?)?;
         let promoted = after.with_promoted(stable, &candidate.binding);
         check_changed_maps(&after, &promoted).map_err(|error| Error {
             message: format!("{}, in its candidate", error.message).into(),
@@ -95,6 +96,7 @@ fn needs_space_in_revision_log(command: &Command) -> bool {
 /// `source` would be refused as a candidate of that binding.
 pub fn preview(catalog: &Catalog, name: &str, source: &CandidateSource) -> Result<Catalog> {
     let stable = catalog.binding(name)?;
+    unstored::check_no_candidate(catalog.map(&stable.spec.map)?)?;
     let candidate = catalog.clone().define_candidate(stable, source)?;
     let after = catalog.with_promoted(stable, &candidate);
     check_changed_maps(catalog, &after)?;

@@ -19,6 +19,7 @@ use super::{
     compiled::{Computation, FeaturePlan, InputPlan},
     outputs, reads, sources,
     sources::Element,
+    unstored,
 };
 
 /// Compiles a binding for its map and model.
@@ -79,11 +80,13 @@ fn compile_binding(binding: &Binding, map: &Map, model: &ModelVersion, purpose: 
         nan: spec.nan,
         outputs: outputs::plan(binding, schema, model)?,
         score_inputs: score_inputs(&inputs, schema),
+        unstored_inputs: unstored::inputs(&inputs, schema),
         reads: reads::plan(binding, &inputs, schema),
         former: former.collect(),
         inputs,
         reasons: None,
     };
+    unstored::check_binding(&compiled, spec, schema)?;
 
     // The reasons come last, because they refer to the compiled features and outputs.
     if let Some(reasons) = &spec.reasons {

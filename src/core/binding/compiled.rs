@@ -42,6 +42,8 @@ pub struct Compiled {
     pub outputs: Vec<OutputPlan>,
     /// The score columns of other bindings that the features read, in ascending order.
     pub score_inputs: Vec<usize>,
+    /// The columns that the features read, and that stored rows lack, in ascending order.
+    pub(crate) unstored_inputs: Vec<usize>,
     /// The plan for storing the reasons of a score, if the binding has `[reasons]`.
     pub reasons: Option<ReasonsPlan>,
     /// The plan for each input of the model, in the model's order.

@@ -275,6 +275,9 @@ pub(super) fn parse_condition(
         let column = &schema.columns()[index];
         if column.is_score {
             check_score(&column.name)?;
+        } else if !column.is_stored {
+            return Err(Error::invalid(format!("the column `{}` is not stored", column.name))
+                .hint("only a model can read it: let the rule read that model's score"));
         } else if !column.is_hidden() {
             check_readable(map, schema, &active, index)?;
         } else if column.name != CONTEXT {

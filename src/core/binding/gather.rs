@@ -111,6 +111,15 @@ impl Compiled {
             }
         }
 
+        // A stored row has null in place of an unstored value, which a model must not take for a missing one.
+        if !self.unstored_inputs.is_empty() {
+            for (lane, (row, _)) in rows.iter().enumerate() {
+                if let Some(error) = self.unstored_refusal(*row) {
+                    refusals.add(lane, error);
+                }
+            }
+        }
+
         // Each row has its own budget for the work of its expressions.
         let budgets: SmallVec<[_; 2]> = rows.iter().map(|_| StepBudget::for_row()).collect();
         let rows: Vec<_> =

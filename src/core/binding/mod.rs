@@ -40,6 +40,7 @@ mod split;
 #[cfg(test)]
 mod tests;
 mod unbound;
+mod unstored;
 mod vectors;
 
 pub use admit::{admit, compile_all, preview};

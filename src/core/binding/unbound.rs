@@ -79,6 +79,7 @@ impl Compiled {
             nan: Nan::Pass,
             outputs,
             score_inputs: Vec::new(),
+            unstored_inputs: Vec::new(),
             reads: ReadSet::default(),
             reasons: None,
             former: Vec::new(),

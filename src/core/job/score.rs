@@ -41,6 +41,9 @@ pub(super) async fn score(target: &Target<'_>) -> Result<JobPart> {
     let Some(binding) = job.binding.and_then(|id| target.map.binding(id)) else {
         return Err(Error::conflict("the binding has changed"));
     };
+    if let Some(schema) = target.map.map.schema() {
+        binding.check_scores_stored_rows(schema)?;
+    }
     let includes_decided = matches!(job.task, JobTask::Score { includes_decided: true, .. });
     let scoring = Arc::new(Scoring { job: job.id, binding: binding.clone(), includes_decided });
     let filter = RowFilter::compile_at(&target.map.map, job.condition.as_deref(), job.started_at)?;

@@ -7,6 +7,8 @@
 //!   scores (protocol rule 78).
 //! - The *lineage*, which records the binding and model version behind each score.
 //!
+//! It removes the values of the columns that are not stored, which only the models were to read.
+//!
 //! A write that lacks a required score is refused here, and a dry run is answered. Otherwise the row goes
 //! into one entry together with its *events*, its contributions to the rolling features of its own entity and
 //! of others.
@@ -28,6 +30,7 @@ use super::{
     Next, WritePath,
     append::{Completion, applied_outcome},
     operation::{Operation, Write},
+    unstored::remove_unstored,
 };
 use crate::{
     partition::{
@@ -154,6 +157,7 @@ impl Assembly<'_> {
             scores.fill_row(map, row, &[])?;
         }
         self.add_decisions(row, effects)?;
+        remove_unstored(op, map, row)?;
 
         let mut parts = Parts::of(key, row);
         if write.old.is_some() {

@@ -179,3 +179,4 @@ mod reads;
 mod record;
 mod refresh;
 mod stored_event;
+mod unstored;

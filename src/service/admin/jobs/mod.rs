@@ -28,7 +28,7 @@ use embergrid_catalog::{
     UpdateMode,
 };
 use embergrid_client::wire::v1;
-use embergrid_core::{filter::RowFilter, partition::UpdatePlan};
+use embergrid_core::{binding::compile_all, filter::RowFilter, partition::UpdatePlan};
 use embergrid_types::{Error, JobId, MapId, Result, Timestamp, shown_name};
 use futures_util::future::join_all;
 use serde_json::Value;
@@ -50,6 +50,15 @@ impl Handle<StartScoring> for Service {
         let now = self.grid.time_of_day();
         cx.act.add_details(detail::job_request(&cx.catalog, &map, None, condition.as_deref(), now));
         cx.act.add_details(include_decided.then(|| "includes decided rows".to_owned()));
+
+        // The job would fail with the same error. Unknown names are left to the catalog.
+        if let Ok(scored) = cx.catalog.map(&map)
+            && let Some(schema) = scored.schema().filter(|schema| schema.first_unstored().is_some())
+            && let Some(compiled) =
+                compile_all(&cx.catalog, scored)?.iter().find(|each| *each.name == *binding)
+        {
+            compiled.check_scores_stored_rows(schema)?;
+        }
 
         let task = JobTask::Score { binding, includes_decided: include_decided };
         self.start_job(cx, NewJob { condition, ..NewJob::new(&map, task, now) }).await
