@@ -245,7 +245,7 @@ async fn pack_features(
     kinds: Vec<String>,
 ) -> Result<(Schema, Vec<Bytes>)> {
     let declared =
-        columns.iter().zip(kinds).map(|((name, _), kind)| Ok(Column::new(name, kind.parse()?).nullable()));
+        columns.iter().zip(kinds).map(|((name, _), kind)| Ok(Column::feature(name, kind.parse()?)));
     let schema = Schema::new(SchemaId(1), declared.collect::<Result<_>>()?)?;
 
     let packer = Packer::new(&schema, columns)?;

@@ -143,12 +143,13 @@ impl Map {
         Ok(row::read_json(self.description().require_schema()?, None, &text, |_, _| false)?.into())
     }
 
-    /// An encoder, and the schema if keys take their affinity (which selects the partition) from a column of
-    /// the row.
+    /// An encoder, and the schema of a feature map.
     fn encoder(&self) -> (OpEncoder<'_>, Option<Arc<Schema>>) {
         let description = self.inner.description.read();
-        let schema = description.schema.as_ref().filter(|schema| schema.affinity().is_some());
-        (OpEncoder::new(description.identity(), self.inner.idempotency_key.as_ref()), schema.cloned())
+        (
+            OpEncoder::new(description.identity(), self.inner.idempotency_key.as_ref()),
+            description.schema.clone(),
+        )
     }
 
     /// Encodes the operations of one call.
@@ -258,12 +259,15 @@ fn encode(
     let mut key = key.into_key()?;
     if let Verb::Put(put) = verb {
         let bytes = put.value.len();
-        if bytes > MAX_ROW_BYTES {
+        let limit = schema.as_ref().map_or(MAX_ROW_BYTES, |schema| schema.max_row_bytes());
+        if bytes > limit {
             return Err(Error::invalid(format!(
-                "the value has {bytes} bytes, more than the limit of {MAX_ROW_BYTES}"
+                "the value has {bytes} bytes, more than the limit of {limit}"
             )));
         }
-        if let Some(schema) = schema {
+        if let Some(schema) = schema
+            && schema.affinity().is_some()
+        {
             key = row::with_affinity(key, row::RowRef::trusted(schema, &put.value)?)?;
         }
     }

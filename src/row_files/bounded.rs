@@ -2,8 +2,8 @@
 
 use std::io::{self, Read};
 
-/// The longest line, in bytes; a packed row has at most 1 MiB.
-const MAX_LINE_BYTES: usize = 8 << 20;
+/// The longest line, in bytes; it holds the longest row that a write may have, as base64.
+const MAX_LINE_BYTES: usize = 16 << 20;
 
 /// Fails after reading `MAX_LINE_BYTES` since the last [`renew`](Self::renew).
 #[derive(Debug)]

@@ -127,11 +127,11 @@ fn a_line_without_end_is_refused_before_it_fills_the_memory() {
     let endless = || std::io::Cursor::new(b"id,amount\n1,\"").chain(std::io::repeat(b'x'));
     let mut lines = read(Box::new(endless()), Format::Csv, &shape()).expect("a header");
     let Some(Err(Fault::Input(error))) = lines.next() else { panic!("the line is too long") };
-    assert!(error.message.contains("more than 8388608 bytes"), "{}", error.message);
+    assert!(error.message.contains("more than 16777216 bytes"), "{}", error.message);
     assert!(lines.next().is_none());
     let mut lines = read(Box::new(std::io::repeat(b'x')), Format::Jsonl, &shape()).expect("no header");
     let Some(Err(Fault::Input(error))) = lines.next() else { panic!("the line is too long") };
-    assert!(error.message.contains("more than 8388608 bytes"), "{}", error.message);
+    assert!(error.message.contains("more than 16777216 bytes"), "{}", error.message);
     assert!(lines.next().is_none());
 }
 

@@ -4,7 +4,7 @@
 use std::fmt::Write as _;
 
 use axum::response::IntoResponse;
-use embergrid_base::row::{MAX_COLUMNS, MAX_ROW_BYTES};
+use embergrid_base::row::{MAX_COLUMNS, MAX_ROW_BYTES, MAX_WRITTEN_ROW_BYTES};
 use embergrid_client::wire::{MAX_OUTSTANDING, to_status};
 use embergrid_definitions::expr::MAX_ROW_STEPS;
 use embergrid_node::sandbox;
@@ -105,6 +105,7 @@ fn limits() -> Vec<(&'static str, usize)> {
     vec![
         ("bytes of a key", MAX_KEY_BYTES),
         ("bytes of a row or value", MAX_ROW_BYTES),
+        ("bytes of a row that is written, with its columns that are not stored", MAX_WRITTEN_ROW_BYTES),
         ("bytes of a row of the result of a `SELECT`", embergrid_core::query::MAX_RESULT_ROW_BYTES),
         ("columns of a map, scores included", MAX_COLUMNS),
         ("steps that expressions may take on one row, of about a nanosecond each", MAX_ROW_STEPS as usize),

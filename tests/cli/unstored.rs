@@ -146,3 +146,37 @@ context = { lookups = [{ name = "shown", map = "photos", key = "item", columns =
     let stored = MAP.replace("stored = false", "nullable = true");
     assert_says(apply(&node, dir.path(), &stored).refusal(1), "the column `photo` is not stored");
 }
+
+#[test]
+fn a_photo_of_five_megabytes_is_scored_through_every_node() {
+    let dir = tempfile::tempdir().unwrap();
+    let nodes = Node::found(2);
+    let large = photo("rgb.png", 5_000_000 / MARK.len());
+
+    // The last command loads the photo, with the Rust SDK.
+    for command in init(&nodes[0], dir.path(), &large) {
+        nodes[0].run(&Vec::from_iter(command.split(' ').skip(1))).json();
+    }
+    let loaded = get(&nodes[1], 1);
+    assert!(loaded["photo"].is_null() && loaded["label"].is_string(), "{loaded}");
+
+    // One of the nodes has to forward the write.
+    let label = loaded["label"].to_string();
+    let row = format!(r#"{{"photo": "{large}"}}"#);
+    for node in &nodes {
+        assert_says(node.request("PUT", "/v1/maps/photos/rows/2", &row), &label);
+    }
+    assert_says(nodes[0].request("POST", "/v1/models/vision/predict", &format!("[{row}]")), &label);
+}
+
+#[test]
+fn the_stored_columns_keep_the_limit_of_a_row() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start(&[]);
+    apply(&node, dir.path(), MAP).json();
+    assert_says(put(&node, 1, &json!({"note": "x".repeat(1 << 20)})), "the stored columns of the row have");
+
+    apply(&node, dir.path(), &MAP.replace("photos", "kept").replace(", stored = false", "")).json();
+    let row = json!({"photo": photo("rgb.png", (1 << 20) / MARK.len())}).to_string();
+    assert_says(node.request("PUT", "/v1/maps/kept/rows/1", &row), "`stored = false`");
+}

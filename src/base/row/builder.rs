@@ -8,7 +8,7 @@
 use embergrid_types::{Error, Result, TimeUnit};
 
 use super::{
-    Kind, MAX_ROW_BYTES, Scalar, Schema, Writer, convert,
+    Kind, MAX_ROW_BYTES, MAX_WRITTEN_ROW_BYTES, Scalar, Schema, Writer, convert,
     layout::{HEADER_BYTES, Span, slot_bit},
 };
 
@@ -198,8 +198,8 @@ impl<'s> Builder<'s> {
             *offset = ((end - layout.variable_at) as u32).to_le_bytes();
         }
 
-        if end > MAX_ROW_BYTES {
-            return Err(too_long(end));
+        if end > self.schema.max_row_bytes() {
+            return Err(too_long(self.schema, end));
         }
 
         // Values that were set out of order, or set twice, are copied into their places.
@@ -220,8 +220,8 @@ impl<'s> Builder<'s> {
             Scalar::Bytes(bytes) => bytes,
             _ => return Ok((0, 0)),
         };
-        if bytes.len() > MAX_ROW_BYTES {
-            return Err(too_long(bytes.len()));
+        if bytes.len() > self.schema.max_row_bytes() {
+            return Err(too_long(self.schema, bytes.len()));
         }
         Ok(self.append_bytes(bytes))
     }
@@ -250,8 +250,20 @@ pub(super) fn blank(schema: &Schema) -> Vec<u8> {
     head
 }
 
-pub(super) fn too_long(bytes: usize) -> Error {
-    Error::invalid(format!("the row has {bytes} bytes, more than the limit of {MAX_ROW_BYTES}"))
+#[cold]
+pub(super) fn too_long(schema: &Schema, bytes: usize) -> Error {
+    let limit = schema.max_row_bytes();
+    let error = Error::invalid(format!("the row has {bytes} bytes, more than the limit of {limit}"));
+
+    let has_files = schema.columns().iter().any(|column| column.kind == Kind::Bytes);
+    if limit == MAX_WRITTEN_ROW_BYTES || !has_files {
+        return error;
+    }
+    error.hint(format!(
+        "if only a model reads the bytes, such as a photo, declare their column with `stored = false`: the \
+         row may then have {} MiB",
+        MAX_WRITTEN_ROW_BYTES >> 20
+    ))
 }
 
 /// Writes a value over its bytes in the fixed section; null is zeroes. The value is of the column's kind, so

@@ -63,6 +63,13 @@ impl Column {
         Column { is_derived: true, nullable: true, ..Column::new(name, kind) }
     }
 
+    /// A column that brings a model a feature in a call that writes no row. Bytes are files such as photos,
+    /// so they get the length that an unstored column allows.
+    pub fn feature(name: impl Into<String>, kind: Kind) -> Self {
+        let column = Column::new(name, kind).nullable();
+        if kind == Kind::Bytes { column.unstored() } else { column }
+    }
+
     /// Whether the grid fills it, and clients cannot.
     pub fn is_generated(&self) -> bool {
         self.is_score || self.is_derived

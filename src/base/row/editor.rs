@@ -9,7 +9,7 @@
 use embergrid_types::{Error, Result};
 
 use super::{
-    Builder, Kind, MAX_ROW_BYTES, RowRef, Scalar, Schema, Writer,
+    Builder, Kind, RowRef, Scalar, Schema, Writer,
     builder::{blank, mark, store, too_long},
     convert,
     layout::{HEADER_BYTES, Layout, Slot, Span},
@@ -137,8 +137,8 @@ impl<'s> Editor<'s> {
             Span::Fixed { at, len } => store(&mut self.bytes[self.layout.fixed_at + at..][..len], value),
             // A row that is too long by now may be shortened by a later value, so the exact limit is checked
             // only in `finish`.
-            Span::Variable { .. } if self.missing_flags_at > 2 * MAX_ROW_BYTES => {
-                return Err(too_long(self.missing_flags_at));
+            Span::Variable { .. } if self.missing_flags_at > 2 * self.schema.max_row_bytes() => {
+                return Err(too_long(self.schema, self.missing_flags_at));
             }
             Span::Variable { index } => {
                 let missing_flags = self.bytes.len() - self.missing_flags_at;
@@ -237,7 +237,10 @@ impl<'s> Editor<'s> {
         while self.bytes.len() > self.missing_flags_at
             && self.bytes.pop_if(|missing_flags| *missing_flags == 0).is_some()
         {}
-        if self.bytes.len() > MAX_ROW_BYTES { Err(too_long(self.bytes.len())) } else { Ok(self.bytes) }
+        if self.bytes.len() > self.schema.max_row_bytes() {
+            return Err(too_long(self.schema, self.bytes.len()));
+        }
+        Ok(self.bytes)
     }
 }
 

@@ -100,8 +100,11 @@ pub const LABELS_SENT: &str = "__labels_sent";
 /// The prefix of the column that says whose row the value of a `first`, `last` or `sequence` came from. The
 /// feature's name follows.
 pub const PROVENANCE_PREFIX: &str = "__from_";
-/// The longest packed row, in bytes.
+/// The longest packed row that is stored, in bytes.
 pub const MAX_ROW_BYTES: usize = 1 << 20;
+/// The longest packed row that still has the values of its unstored columns, in bytes. As base64 it fits into
+/// a client's message of 16 MiB, and as it is into a message between nodes.
+pub const MAX_WRITTEN_ROW_BYTES: usize = 10 << 20;
 /// The most columns of a schema, scores included.
 pub const MAX_COLUMNS: usize = 1024;
 /// The longest name of a column, in bytes.

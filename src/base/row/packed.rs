@@ -11,7 +11,8 @@ use std::{fmt, ops::Range};
 use embergrid_types::{Error, Result, SchemaId};
 
 use super::{
-    CONTEXT, Cells, Kind, MAX_ROW_BYTES, Scalar, Schema, VectorRef,
+    CONTEXT, Cells, Kind, Scalar, Schema, VectorRef,
+    builder::too_long,
     layout::{HEADER_BYTES, Layout, Slot, Span, next_bit, set_bits, slot_bit},
 };
 
@@ -28,11 +29,8 @@ pub struct RowRef<'a> {
 impl<'a> RowRef<'a> {
     /// Takes bytes from outside: everything that other code relies on is checked here, once.
     pub fn new(schema: &'a Schema, bytes: &'a [u8]) -> Result<Self> {
-        if bytes.len() > MAX_ROW_BYTES {
-            return Err(Error::invalid(format!(
-                "the row has {} bytes, more than the limit of {MAX_ROW_BYTES}",
-                bytes.len()
-            )));
+        if bytes.len() > schema.max_row_bytes() {
+            return Err(too_long(schema, bytes.len()));
         }
 
         let row = RowRef::trusted(schema, bytes).map_err(|error| Error::invalid(error.message))?;
@@ -427,7 +425,7 @@ mod tests {
         }
         let long = [&bytes[..], &[0]].concat();
         assert!(RowRef::new(&schema, &long).unwrap_err().message.contains("belong to no column"));
-        let huge = vec![0; MAX_ROW_BYTES + 1];
+        let huge = vec![0; schema.max_row_bytes() + 1];
         assert!(RowRef::new(&schema, &huge).unwrap_err().message.contains("more than the limit"));
     }
 

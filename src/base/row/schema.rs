@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     ADMITTED, BACKFILL, CONTEXT, CORRECTED, CREATED, Column, Kind, LABELS_ADMITTED, LABELS_SENT, MAX_COLUMNS,
-    MAX_NAME_BYTES, MAX_ROW_BYTES, PROVENANCE_PREFIX,
+    MAX_NAME_BYTES, MAX_ROW_BYTES, MAX_WRITTEN_ROW_BYTES, PROVENANCE_PREFIX,
     layout::{Layout, Slot, SlotSet},
 };
 
@@ -178,6 +178,12 @@ impl Schema {
     #[inline]
     pub fn first_unstored(&self) -> Option<&Column> {
         self.columns.get(self.first_unstored?)
+    }
+
+    /// The longest packed row, in bytes. Unstored values may make it longer than a stored row may be.
+    #[inline]
+    pub fn max_row_bytes(&self) -> usize {
+        if self.first_unstored.is_some() { MAX_WRITTEN_ROW_BYTES } else { MAX_ROW_BYTES }
     }
 
     /// The number of columns that clients write. They come before those that the grid fills.

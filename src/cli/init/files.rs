@@ -15,6 +15,7 @@ use embergrid_api::resource::{
     model::Training,
     toml_section,
 };
+use embergrid_base::row::{Kind, MAX_ROW_BYTES};
 use embergrid_catalog::{ElementKind, NullPolicy};
 use embergrid_engine::Format;
 use embergrid_node::scoring::kind_of;
@@ -25,11 +26,14 @@ use super::{
     features::{Features, Found, Input},
     pretrained::Pretrained,
     scores::{Score, Scores},
-    table::Table,
+    table::{ColumnStats, Table},
 };
 
 /// The entry of a column that is not stored.
 const UNSTORED: &str = ", stored = false";
+/// The least deadline of a write whose model reads such a column. A model's measured time is that for a small
+/// image, and a camera's photo takes much longer to decode.
+const UNSTORED_DEADLINE_MS: u64 = 10_000;
 
 /// Everything that `init` has found out about the model and the sample, from which the files are rendered.
 #[derive(Clone, Copy, Debug)]
@@ -94,6 +98,17 @@ impl Sketch<'_> {
         Document { path: self.path(self.map, "schema.toml"), text: self.schema_text(scores), is_new: true }
     }
 
+    /// Whether the map does not store a column. A new one is not stored if it has files that are nearly too
+    /// long for a row, or longer: as base64 they take a third more.
+    fn is_unstored(&self, column: &ColumnStats) -> bool {
+        let present =
+            self.existing.spec.iter().flat_map(|spec| &spec.columns).find(|spec| spec.name == column.name);
+        match present {
+            Some(spec) => spec.stored == Some(false),
+            None => self.features.kind_of(column) == Kind::Bytes && column.longest > MAX_ROW_BYTES,
+        }
+    }
+
     /// The schema's `key` line. It keeps the key of an existing map, with its affinity: the column whose
     /// value decides a row's partition.
     fn key_line(&self) -> String {
@@ -140,13 +155,18 @@ impl Sketch<'_> {
         );
         text.extend(spec.iter().flat_map(|spec| &spec.columns).map(column_line));
         for column in table.columns.iter().filter(|column| !self.existing.has_column(&column.name)) {
-            let nullable =
-                if map.is_some() || self.features.is_nullable(column) { ", nullable = true" } else { "" };
+            let option = if self.is_unstored(column) {
+                UNSTORED
+            } else if map.is_some() || self.features.is_nullable(column) {
+                ", nullable = true"
+            } else {
+                ""
+            };
             let summary = column.summary();
             let comment = if summary.is_empty() { summary } else { format!(" # {summary}") };
             let _ = writeln!(
                 text,
-                "  {{ name = {}, type = \"{}\"{nullable} }},{comment}",
+                "  {{ name = {}, type = \"{}\"{option} }},{comment}",
                 literal(&column.name),
                 self.features.kind_of(column)
             );
@@ -225,9 +245,13 @@ impl Sketch<'_> {
         };
 
         // A text or an image takes milliseconds, so a load would miss most deadlines.
+        let reads_unstored = self.table.columns.iter().any(|column| self.is_unstored(column));
+        let least_deadline_ms = if reads_unstored { UNSTORED_DEADLINE_MS } else { 0 };
         let (mode, when, unused) = match self.pretrained {
-            Some(_) => ("async", "after", "# The deadline applies only with mode = \"sync\".\n"),
-            None => ("sync", "before", ""),
+            Some(_) if !reads_unstored => {
+                ("async", "after", "# The deadline applies only with mode = \"sync\".\n")
+            }
+            _ => ("sync", "before", ""),
         };
 
         let mut text = format!(
@@ -239,7 +263,7 @@ impl Sketch<'_> {
             map = self.map,
             name = literal(self.map),
             map_literal = literal(self.map),
-            deadline_ms = self.deadline_ms,
+            deadline_ms = self.deadline_ms.max(least_deadline_ms),
             model = literal(&format!("{}@{target}", self.model)),
         );
 

@@ -54,6 +54,8 @@ pub(super) struct ColumnStats {
     filled: u64,
     /// The total length of its cells, in bytes.
     pub(super) bytes: u64,
+    /// The length of its longest cell, in bytes.
+    pub(super) longest: usize,
     min: f64,
     max: f64,
     /// The number of cells with a null marker such as `NA`. They also count as empty.
@@ -279,6 +281,7 @@ impl ColumnStats {
             empty: 0,
             filled: 0,
             bytes: 0,
+            longest: 0,
             min: f64::INFINITY,
             max: f64::NEG_INFINITY,
             words: 0,
@@ -311,6 +314,7 @@ impl ColumnStats {
         }
         self.filled += 1;
         self.bytes += cell.len() as u64;
+        self.longest = self.longest.max(cell.len());
         self.is_identifier |= is_identifier(cell);
 
         let Some(number) = cells.read(cell, Kind::F64).ok().and_then(|text| text.parse::<f64>().ok()) else {

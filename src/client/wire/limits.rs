@@ -2,8 +2,9 @@
 //!
 //! Numbered rules are those of `src/docs/internals/protocol.md`.
 
-/// The maximum message size, in bytes, unless configured otherwise.
-pub const MAX_FRAME_BYTES: usize = 4 << 20;
+/// The maximum message size, in bytes, unless configured otherwise. It holds the longest row that a write may
+/// have, also with its bytes as base64.
+pub const MAX_FRAME_BYTES: usize = 16 << 20;
 
 /// The maximum size, in bytes, of a SQL update with parameters that is sent on a session. Decoded parameters
 /// take up to 40 times as much memory.

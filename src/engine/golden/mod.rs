@@ -276,6 +276,12 @@ mod tests {
     }
 
     #[test]
+    fn a_sample_may_hold_a_file_that_is_longer_than_a_text() {
+        let file = TensorProto { string_data: vec![vec![0xff; 11]], ..TensorProto::default() };
+        tensor_proto(&file.encode_to_vec(), &Limits { text: 10, ..Limits::default() }, "0.pb").unwrap();
+    }
+
+    #[test]
     fn a_matrix_is_no_larger_than_a_tensor_may_be() {
         let limits = Limits { elements: 5, ..Limits::default() };
         let error = read(&sequence(vec![MapProto::default(); 3]), &limits).unwrap_err();

@@ -136,7 +136,9 @@ pub(super) fn scan(bytes: &[u8], limits: &Limits) -> Result<Census, Error> {
 
 /// Like [`scan`], for a standalone `TensorProto`.
 pub(crate) fn scan_tensor(bytes: &[u8], limits: &Limits) -> Result<(), Error> {
-    walk(bytes, Kind::Tensor, limits).map(drop)
+    // The strings of a golden sample may be files, such as photos, so only its size limits their length.
+    let limits = Limits { text: limits.bytes, ..*limits };
+    walk(bytes, Kind::Tensor, &limits).map(drop)
 }
 
 /// Like [`scan`], for a standalone `SequenceProto`.

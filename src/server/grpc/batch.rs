@@ -177,11 +177,12 @@ async fn on_keys(builder: BatchBuilder, keys: Vec<v1::Key>, verb: Verb) -> Resul
     offload(bytes, move || builder.collect(keys.into_iter().map(decode))).await
 }
 
-/// The size of a reply at which its remaining elements are refused. It is only half of `frame_bytes`, because
-/// the operations that are already running still add their results, and most clients take no more than the
-/// default `frame_bytes`.
+/// The size of a reply at which its remaining elements are refused. It is only half of what the client is
+/// expected to take, because the operations that are already running still add their results.
 fn max_reply_bytes(service: &Service) -> usize {
-    service.limits().frame_bytes / 2
+    // The default limit of gRPC's libraries for a message that they receive.
+    const CLIENT_BYTES: usize = 4 << 20;
+    service.limits().frame_bytes.min(CLIENT_BYTES) / 2
 }
 
 /// Runs a batch of writes, and builds the reply from their results.
@@ -207,7 +208,9 @@ async fn run<R: Message>(
     let mut results = Vec::new();
     let mut failed = 0;
     let mut bytes = 0;
-    while let Some(next) = batch.next((bytes >= max_bytes).then_some("half of `server.frame_bytes`")).await {
+    while let Some(next) =
+        batch.next((bytes >= max_bytes).then_some("2 MiB, or half of `server.frame_bytes`")).await
+    {
         let result = match next {
             ElementResult::Done(map, _, done) => encode(map, done),
             ElementResult::Failed(_, error) => Err(error),

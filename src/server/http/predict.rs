@@ -158,7 +158,7 @@ fn infer_schema(model: &ModelVersion, texts: &[&[u8]]) -> Result<Schema> {
 
     let columns = features
         .into_iter()
-        .map(|(name, feature)| Ok(Column::new(name, feature.values.feature_kind(feature.input)?).nullable()));
+        .map(|(name, feature)| Ok(Column::feature(name, feature.values.feature_kind(feature.input)?)));
     Schema::new(SchemaId(0), columns.collect::<Result<_>>()?)
 }
 

@@ -8,7 +8,7 @@ import java.util.Objects;
 /** Encodes the keys and rows of one map, as elements of a batch or as the body of a request about one row. */
 record RowEncoder(MapDescription map) {
     /** The default of `server.frame_bytes`. A node may reset the connection of a much larger body, which would look transient. */
-    private static final int MAX_JSON_BYTES = 4 << 20;
+    private static final int MAX_JSON_BYTES = 16 << 20;
 
     Operation key(Key key) {
         return new Operation(key, Json.write(keyMembers(key)));
@@ -48,7 +48,8 @@ record RowEncoder(MapDescription map) {
                     "the map `" + map.name() + "` takes " + (map.isPlain() ? "a byte[]" : "a record, or a Map of columns"));
         }
         if (json.length > MAX_JSON_BYTES) {
-            throw EmbergridException.invalid("the row " + key + " has " + json.length + " bytes as JSON", "a row may have 1 MiB");
+            throw EmbergridException.invalid("the row " + key + " has " + json.length + " bytes as JSON",
+                    "a row may have 1 MiB, or 10 MiB with columns that are not stored");
         }
         return json;
     }

@@ -213,7 +213,7 @@ class ValuesTest {
         Wait.forError(ErrorClass.INVALID, () -> row.get("large", Instant.class));
         Wait.forError(ErrorClass.INVALID, () -> row.get("lagre", Long.class));
         for (Object refused : List.of(Map.of("wide", (1L << 53) + 1), Map.of("small", 1L << 40), Map.of("text", "\ud800"), "text",
-                Map.of("text", "x".repeat(2 << 20)), Map.of("text", "x".repeat(5 << 20)))) {
+                Map.of("text", "x".repeat(2 << 20)), Map.of("text", "x".repeat(17 << 20)))) {
             Wait.forError(ErrorClass.INVALID, map.async().put(ONE, refused));
         }
     }
