@@ -23,7 +23,13 @@ fn bytes(file: &str) -> Vec<u8> {
 }
 
 fn model() -> Deployment {
-    let names = ["model.onnx", "test_data_set_0/input_0.pb", "test_data_set_0/output_0.pb"];
+    let names = [
+        "model.onnx",
+        "test_data_set_0/input_0.pb",
+        "test_data_set_0/output_0.pb",
+        "test_data_set_1/input_0.pb",
+        "test_data_set_1/output_0.pb",
+    ];
     Deployment {
         name: "digits-burn".into(),
         alias: Some("champion".into()),
