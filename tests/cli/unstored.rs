@@ -13,7 +13,10 @@ const MARK: &[u8] = b"only the model may see this";
 const MAP: &str = r#"format = 1
 [map.photos]
 key = { name = "id", type = "i64" }
-columns = [{ name = "photo", type = "bytes", stored = false }, { name = "note", type = "str", nullable = true }]
+columns = [
+  { name = "photo", type = "bytes", stored = false },
+  { name = "note", type = "str", nullable = true },
+]
 scores = [{ name = "confidence", type = "f32" }, { name = "action", type = "str" }]
 "#;
 const BINDING: &str = r#"[binding.photos]

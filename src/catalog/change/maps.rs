@@ -96,8 +96,8 @@ fn check_unstored(catalog: &Catalog, map: &Map) -> Result<()> {
         }
         if map.is_event_map() || !map.enrichment.sections.is_empty() || !map.enrichment.computed.is_empty() {
             return Err(Error::invalid(format!(
-                "`{name}` is not stored, so the map cannot have events, rolling features, context or computed \
-                 columns"
+                "`{name}` is not stored, so the map cannot have events, rolling features, context or \
+                 computed columns"
             ))
             .hint("give the column a map of its own, and look its scores up from this one"));
         }

@@ -98,6 +98,11 @@ impl Sketch<'_> {
         Document { path: self.path(self.map, "schema.toml"), text: self.schema_text(scores), is_new: true }
     }
 
+    /// Whether the rows bring the model a value that the map does not store.
+    pub(super) fn reads_unstored(&self) -> bool {
+        self.table.columns.iter().any(|column| self.is_unstored(column))
+    }
+
     /// Whether the map does not store a column. A new one is not stored if it has files that are nearly too
     /// long for a row, or longer: as base64 they take a third more.
     fn is_unstored(&self, column: &ColumnStats) -> bool {
@@ -245,7 +250,7 @@ impl Sketch<'_> {
         };
 
         // A text or an image takes milliseconds, so a load would miss most deadlines.
-        let reads_unstored = self.table.columns.iter().any(|column| self.is_unstored(column));
+        let reads_unstored = self.reads_unstored();
         let least_deadline_ms = if reads_unstored { UNSTORED_DEADLINE_MS } else { 0 };
         let (mode, when, unused) = match self.pretrained {
             Some(_) if !reads_unstored => {

@@ -176,7 +176,8 @@ impl<'a> OutputDir<'a> {
     /// [replaces vectors](Self::replaces_vectors).
     pub(super) fn rescore_command(&self) -> Option<String> {
         let binding = BindingFile::parse("the binding", &self.binding.text).ok()?;
-        (self.sketch.existing.version > 0)
+        // Stored rows cannot be scored without the model's input.
+        (self.sketch.existing.version > 0 && !self.sketch.reads_unstored())
             .then(|| format!("embergrid job score {} --binding {}", self.sketch.map, binding.name))
     }
 }

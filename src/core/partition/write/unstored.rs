@@ -1,7 +1,7 @@
 //! Removes the values of *unstored* columns from a row that has been scored.
 //!
-//! Such a column brings a model its input, a photo for example. `Assemble` calls [`remove_unstored`] before it
-//! packs the record. The log, the replicas, backups, subscribers and the answers that are kept for retries
+//! Such a column brings a model its input, a photo for example. `Assemble` calls [`remove_unstored`] before
+//! it packs the record. The log, the replicas, backups, subscribers and the answers that are kept for retries
 //! are all made from that record, so none of them gets the value.
 
 use embergrid_base::row::{MAX_ROW_BYTES, RowRef, Scalar};
