@@ -107,6 +107,8 @@ fn an_unstored_photo_is_scored_and_reaches_neither_the_row_nor_the_log() {
     assert_ne!(get(&node, 1)["confidence"], scored["confidence"]);
 
     assert_says(node.run(&["job", "score", "photos", "--binding", "photos"]).refusal(1), "is not stored");
+    let predict = "SELECT predict('vision', 'label') FROM photos";
+    assert_says(node.run(&["sql", predict]).refusal(1), "reads `photo`, which is not stored");
     let candidate = format!("format = 1\n{}", BINDING.replace("60000", "50000"));
     let candidate = save(dir.path(), "candidate.toml", &candidate);
     assert_says(

@@ -18,7 +18,7 @@ use super::{
     compile::{plan_input, plan_input_with},
     compiled::InputPlan,
     reads::ReadSet,
-    sources,
+    sources, unstored,
 };
 
 /// The id of a plan without a binding. The catalog counts bindings from 1.
@@ -41,7 +41,7 @@ impl Compiled {
     /// the model's order.
     ///
     /// # Errors
-    /// A feature has the wrong type or length.
+    /// A feature has the wrong type or length, or reads a column that is not stored.
     pub(crate) fn for_query(
         schema: &Schema,
         model: &ModelVersion,
@@ -57,6 +57,8 @@ impl Compiled {
             })?;
             inputs.push(plan);
         }
+
+        unstored::check_query(&inputs, schema)?;
         Ok(Compiled::without_binding(schema, model, inputs, outputs))
     }
 

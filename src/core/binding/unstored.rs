@@ -41,6 +41,15 @@ pub(super) fn check_binding(binding: &Compiled, spec: &BindingSpec, schema: &Sch
         .hint(hint))
 }
 
+/// Refuses a `predict` in a query whose features read an unstored column. A query sees only stored rows.
+pub(super) fn check_query(plans: &[InputPlan], schema: &Schema) -> Result<()> {
+    let Some(column) = inputs(plans, schema).first().copied() else { return Ok(()) };
+
+    let name = &schema.columns()[column].name;
+    Err(Error::invalid(format!("a feature reads `{name}`, which is not stored"))
+        .hint("select the score column of its binding, or pass the value as a parameter"))
+}
+
 /// Refuses to try a candidate on a map with an unstored column. Revisions are compared on stored rows.
 pub(super) fn check_no_candidate(map: &Map) -> Result<()> {
     let Some(column) = map.schema().and_then(|schema| schema.first_unstored()) else { return Ok(()) };
