@@ -105,7 +105,7 @@ impl Sketch<'_> {
 
     /// Whether the map does not store a column. A new one is not stored if it has files that are nearly too
     /// long for a row, or longer: as base64 they take a third more.
-    fn is_unstored(&self, column: &ColumnStats) -> bool {
+    pub(super) fn is_unstored(&self, column: &ColumnStats) -> bool {
         let present =
             self.existing.spec.iter().flat_map(|spec| &spec.columns).find(|spec| spec.name == column.name);
         match present {

@@ -319,6 +319,15 @@ fn notes(dir: &OutputDir<'_>, outcome: &Outcome) -> Vec<String> {
     if dir.sketch.is_repeat {
         notes.push(format!("The model is the same as version {}, and keeps that number.", existing.version));
     }
+    for column in table.columns.iter().filter(|column| dir.sketch.is_unstored(column)) {
+        if !existing.has_column(&column.name) {
+            notes.push(format!(
+                "`{}` is not stored: the model reads it, and then it is discarded. A stored row has at most \
+                 1 MiB; to keep smaller files, remove `stored = false` before you create the map.",
+                column.name
+            ));
+        }
+    }
     if features.are_guessed() {
         notes.push(
             "The order of the features is a guess: see the comment in the manifest. `--expect` checks it."
@@ -420,10 +429,14 @@ fn pretrained_notes(sketch: &Sketch<'_>, pretrained: &Pretrained) -> Vec<String>
     let map = identifier(map);
     let column = identifier(&score.name);
     let output = &score.element;
-    let unscored = sql(format!("SELECT count(*) FROM {map} WHERE {column} IS NULL"));
-    notes.push(format!(
-        "Scores follow the load. This counts the rows that still lack one, or were refused:{unscored}"
-    ));
+
+    // A binding that reads an unstored column scores within the write.
+    if !sketch.reads_unstored() {
+        let unscored = sql(format!("SELECT count(*) FROM {map} WHERE {column} IS NULL"));
+        notes.push(format!(
+            "Scores follow the load. This counts the rows that still lack one, or were refused:{unscored}"
+        ));
+    }
 
     if let (Kind::Vector(_), [feature]) = (score.kind, &features.columns()[..]) {
         let query = if pretrained.tokenizer.is_some() { "as_query('your query')" } else { "'your query'" };
