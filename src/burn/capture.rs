@@ -6,7 +6,7 @@ use burn::{module::Module, tensor::Device};
 use burn_capture::{CapturedGraph, TensorId};
 use burn_ir::OperationIr;
 
-use crate::{Error, Result, Tensors};
+use crate::{Error, Result, Tensors, linear::unfold_linear_layers};
 
 /// Records `forward`. The graph's inputs are the results of operations `Empty`: unlike tensors that are moved
 /// to the capture device they have no values, so a function that branches on an input fails instead of
@@ -45,6 +45,7 @@ pub(crate) fn capture<M: Module, I: Tensors, O: Tensors>(
 
     let mut captured = captured.map_err(|error| Error::Forward(format!("to be recorded: {error}")))?;
     captured.graph.inputs = inputs;
+    captured.graph.operations = unfold_linear_layers(&captured.graph.operations);
     match failure {
         Some(message) => Err(explain(&message, &captured, rows)),
         None => Ok(captured),

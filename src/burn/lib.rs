@@ -30,6 +30,7 @@ mod capture;
 mod error;
 mod export;
 mod graph;
+mod linear;
 mod lower;
 mod model;
 mod onnx;

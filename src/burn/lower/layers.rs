@@ -1,7 +1,9 @@
 //! The layers and activations of neural networks.
 
 use burn::tensor::TensorData;
-use burn_ir::{ActivationOperationIr, AttentionOpIr, EmbeddingOpIr, ModuleOperationIr, ScalarIr, TensorIr};
+use burn_ir::{
+    ActivationOperationIr, AttentionOpIr, EmbeddingOpIr, LinearOpIr, ModuleOperationIr, ScalarIr, TensorIr,
+};
 
 use super::{Lowered, Lowering, constant, index, no_lowering, scalar, sizes};
 use crate::{
@@ -44,13 +46,7 @@ impl Lowering {
         use ModuleOperationIr as Layer;
 
         match operation {
-            Layer::Linear(op) => {
-                let product = self.apply("MatMul", [&op.x, &op.weight], [])?;
-                match &op.bias {
-                    Some(bias) => Ok(self.node("Add", [product, self.value(bias)?])),
-                    None => Ok(product),
-                }
-            }
+            Layer::Linear(op) => self.linear(op),
             Layer::Embedding(op) => self.embedding(op),
             Layer::Attention(op) => self.attention(op),
 
@@ -144,6 +140,25 @@ impl Lowering {
             Activation::LogSoftmax(op) => self.apply("LogSoftmax", [&op.input], [int("axis", op.axis)]),
             _ => no_lowering(),
         }
+    }
+
+    /// Gives exactly the nodes of the form that burn records when it does not fold the input, so that
+    /// recordings of both forms can be merged (see [`crate::linear`]).
+    fn linear(&mut self, op: &LinearOpIr) -> Lowered {
+        let rank = op.x.shape.len();
+        let weight = self.with_rank(&op.weight, rank)?;
+        let product = self.node("MatMul", [self.value(&op.x)?, weight]);
+
+        let Some(bias) = &op.bias else { return Ok(product) };
+        let bias = self.with_rank(bias, rank)?;
+        Ok(self.node("Add", [product, bias]))
+    }
+
+    /// Prepends dimensions of the size 1.
+    fn with_rank(&mut self, tensor: &TensorIr, rank: usize) -> Lowered {
+        let mut shape = vec![1; rank.saturating_sub(tensor.shape.len())];
+        shape.extend(tensor.shape.iter());
+        Ok(self.node("Reshape", [self.value(tensor)?, sizes(&shape)]))
     }
 
     /// ONNX counts a negative index from the end, which would score an id of -1 as the last one. Such an
