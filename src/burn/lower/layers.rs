@@ -175,7 +175,11 @@ impl Lowering {
         let number = |value: f32| scalar(ScalarIr::Float(value.into()), &op.query);
         let scale = op.options.scale.map_or(1.0 / (op.query.shape[3] as f32).sqrt(), ScalarIr::elem);
 
-        let keys = self.apply("Transpose", [&op.key], [ints("perm", &[0, 1, 3, 2])])?;
+        let heads = op.query.shape[1];
+        let keys = self.for_query_heads(&op.key, heads)?;
+        let values = self.for_query_heads(&op.value, heads)?;
+
+        let keys = self.node_with("Transpose", [keys], [ints("perm", &[0, 1, 3, 2])]);
         let products = self.node("MatMul", [self.value(&op.query)?, keys]);
         let mut scores = self.node("Mul", [products, number(scale)?]);
         if let Some(cap) = op.options.softcap {
@@ -203,7 +207,23 @@ impl Lowering {
         let sum = self.node("ReduceSum", [powers.clone(), sizes(&[3])]);
         let sum = self.node("Max", [sum, number(f32::MIN_POSITIVE)?]);
         let weights = self.node("Div", [powers, sum]);
-        Ok(self.node("MatMul", [weights, self.value(&op.value)?]))
+        Ok(self.node("MatMul", [weights, values]))
+    }
+
+    /// In grouped-query attention, consecutive query heads share one head of the keys and values. This
+    /// repeats each such head for its group, unless `MatMul` broadcasts it.
+    fn for_query_heads(&mut self, tensor: &TensorIr, query_heads: usize) -> Lowered {
+        let heads = tensor.shape[1];
+        if heads == 1 || heads == query_heads {
+            return self.value(tensor);
+        }
+        if !query_heads.is_multiple_of(heads) {
+            return Err(format!("its {heads} key heads must divide its {query_heads} query heads"));
+        }
+
+        let shared: Vec<i64> = (0..query_heads).map(|head| (head * heads / query_heads) as i64).collect();
+        let shared = constant(Element::Int, &TensorData::new(shared, [query_heads]));
+        Ok(self.node_with("Gather", [self.value(tensor)?, shared], [int("axis", 1)]))
     }
 
     fn adaptive_average(&mut self, input: &TensorIr, output_size: &[usize]) -> Lowered {

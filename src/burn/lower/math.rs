@@ -33,7 +33,7 @@ impl Lowering {
             Numeric::RemScalar(op) => self.remainder(&op.lhs, scalar(op.rhs, &op.lhs)?),
             Numeric::Abs(op) => self.unary("Abs", op),
             Numeric::Neg(op) => self.unary("Neg", op),
-            Numeric::Sign(op) => self.unary("Sign", op),
+            Numeric::Sign(op) => self.sign(&op.input),
             Numeric::ClampMin(op) => self.with_scalar("Max", op),
             Numeric::ClampMax(op) => self.with_scalar("Min", op),
             Numeric::Clamp(op) => {
@@ -83,10 +83,7 @@ impl Lowering {
             Float::PowfScalar(op) => self.with_scalar("Pow", op),
             Float::Exp(op) => self.unary("Exp", op),
             Float::Log(op) => self.unary("Log", op),
-            Float::Log1p(op) => {
-                let sum = self.node("Add", [self.value(&op.input)?, scalar(ScalarIr::Int(1), &op.input)?]);
-                Ok(self.node("Log", [sum]))
-            }
+            Float::Log1p(op) => self.log1p(&op.input),
             Float::Erf(op) => self.unary("Erf", op),
             Float::Sqrt(op) => self.unary("Sqrt", op),
             Float::Recip(op) => self.unary("Reciprocal", op),
@@ -151,10 +148,47 @@ impl Lowering {
             return Ok(self.node("Mod", [value, divisor]));
         }
 
-        let quotient = self.node("Div", [value.clone(), divisor.clone()]);
-        let whole = self.node("Floor", [quotient]);
-        let multiple = self.node("Mul", [whole, divisor]);
-        Ok(self.node("Sub", [value, multiple]))
+        // `fmod` is exact, which `x - floor(x / d) * d` is not for a large `x`. It has the dividend's sign.
+        let rest = self.node_with("Mod", [value, divisor.clone()], [int("fmod", 1)]);
+        let zero = scalar(ScalarIr::Int(0), dividend)?;
+        let is_rest_negative = self.node("Less", [rest.clone(), zero.clone()]);
+        let is_divisor_negative = self.node("Less", [divisor.clone(), zero.clone()]);
+        let signs_differ = self.node("Xor", [is_rest_negative, is_divisor_negative]);
+
+        let is_zero = self.node("Equal", [rest.clone(), zero]);
+        let is_not_zero = self.node("Not", [is_zero]);
+        let has_wrong_sign = self.node("And", [signs_differ, is_not_zero]);
+        let shifted = self.node("Add", [rest.clone(), divisor]);
+        Ok(self.node("Where", [has_wrong_sign, shifted, rest]))
+    }
+
+    /// burn's sign of NaN is 0, and that of `Sign` is NaN.
+    fn sign(&mut self, input: &TensorIr) -> Lowered {
+        let sign = self.apply("Sign", [input], [])?;
+        if Element::of(input.dtype)? == Element::Int {
+            return Ok(sign);
+        }
+
+        let is_nan = self.apply("IsNaN", [input], [])?;
+        Ok(self.node("Where", [is_nan, scalar(ScalarIr::Int(0), input)?, sign]))
+    }
+
+    /// The sum `u = 1 + x` loses the digits of a small `x`, and `log(u) * x / (u - 1)` restores them
+    /// (Goldberg, "What Every Computer Scientist Should Know About Floating-Point Arithmetic", theorem 4).
+    fn log1p(&mut self, input: &TensorIr) -> Lowered {
+        let x = self.value(input)?;
+        let one = scalar(ScalarIr::Int(1), input)?;
+        let sum = self.node("Add", [x.clone(), one.clone()]);
+        let logarithm = self.node("Log", [sum.clone()]);
+        let rounded = self.node("Sub", [sum.clone(), one.clone()]);
+        let correction = self.node("Div", [x.clone(), rounded]);
+        let corrected = self.node("Mul", [logarithm, correction]);
+
+        // If the sum is 1 or infinite, the formula gives NaN, and the result is `x` itself.
+        let is_tiny = self.node("Equal", [sum.clone(), one]);
+        let is_infinite = self.node("Equal", [sum, scalar(ScalarIr::Float(f64::INFINITY), input)?]);
+        let is_unchanged = self.node("Or", [is_tiny, is_infinite]);
+        Ok(self.node("Where", [is_unchanged, x, corrected]))
     }
 
     /// Reduces some axes to the size 1.

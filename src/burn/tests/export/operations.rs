@@ -235,6 +235,46 @@ fn attention() {
 }
 
 #[test]
+fn grouped_query_attention() {
+    check("grouped", |x| {
+        let queries: Tensor<4> = x.reshape([-1, 6, 2, 2]);
+        let attend = |heads: usize| {
+            let keys = queries.clone().narrow(1, 1, heads);
+            let values = keys.clone().exp();
+            module::attention(queries.clone(), keys, values, None, None, AttentionModuleOptions::default())
+        };
+        (attend(1), attend(2), attend(3))
+    });
+}
+
+/// Verifies a function of each of some numbers.
+fn check_at(name: &str, numbers: &[f32], forward: impl Fn(Tensor<1>) -> Tensor<1>) {
+    let sample = Tensor::<1>::from_floats(numbers, &Device::flex());
+    let export = Export::new(name, 1).input("x", ["x"]).output("y");
+    verify(&export.record(&Relu::new(), sample, |_, x| forward(x)).unwrap());
+}
+
+#[test]
+fn a_remainder_is_exact_and_has_the_sign_of_the_divisor() {
+    let numbers = [1_700_000_128.0, -1_700_000_128.0, 7200.0, -7200.0, 0.0, 1.5, -1.5, f32::NAN];
+    for divisor in [3600.0, -3600.0] {
+        check_at("by-scalar", &numbers, |x| x.remainder_scalar(divisor));
+        check_at("by-tensor", &numbers, |x| x.clone().remainder(x.full_like(divisor)));
+    }
+}
+
+#[test]
+fn the_sign_of_nan_is_zero() {
+    check_at("sign", &[f32::NAN, -2.0, 0.0, 3.0, f32::NEG_INFINITY], Tensor::sign);
+}
+
+#[test]
+fn log1p_keeps_the_digits_of_a_small_number() {
+    check_at("small", &[1e-8, -1e-8, 1e-7, 3e-6, -1e-4, 0.5], |x| x.clone().log1p() / x);
+    check_at("ends", &[0.0, -1.0, -2.0, f32::MAX, f32::INFINITY, f32::NEG_INFINITY, f32::NAN], Tensor::log1p);
+}
+
+#[test]
 fn an_unused_operation_needs_no_lowering() {
     check("unused", |x| {
         let _sorted = x.clone().sort(2);
