@@ -65,6 +65,11 @@ pub(crate) fn generalize(
 
         let result = writer.node(node.operator, inputs, node.attributes.clone());
         writer.results.push(result);
+
+        // The position keeps the names unique, as ONNX requires.
+        if let (Some(note), Some(written)) = (node.note, writer.proto.node.last_mut()) {
+            written.name = format!("{} {at}: {note}", node.origin);
+        }
     }
 
     // The last nodes are one `Identity` for each output, and nothing reads them.
@@ -184,6 +189,7 @@ impl Writer {
         self.proto.node.push(NodeProto {
             input,
             output: vec![name.clone()],
+            name: String::new(),
             op_type: operator.to_owned(),
             attribute,
         });

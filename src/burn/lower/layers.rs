@@ -1,11 +1,9 @@
 //! The layers and activations of neural networks.
 
 use burn::tensor::TensorData;
-use burn_ir::{
-    ActivationOperationIr, AttentionOpIr, EmbeddingOpIr, LinearOpIr, ModuleOperationIr, ScalarIr, TensorIr,
-};
+use burn_ir::{ActivationOperationIr, AttentionOpIr, LinearOpIr, ModuleOperationIr, ScalarIr, TensorIr};
 
-use super::{Lowered, Lowering, constant, index, no_lowering, scalar, sizes};
+use super::{Lowered, Lowering, constant, no_lowering, scalar, sizes};
 use crate::{
     graph::Value,
     onnx::{AttributeProto, Element, float, int, ints},
@@ -47,7 +45,7 @@ impl Lowering {
 
         match operation {
             Layer::Linear(op) => self.linear(op),
-            Layer::Embedding(op) => self.embedding(op),
+            Layer::Embedding(op) => self.look_up("Gather", &op.weights, 0, &op.indices),
             Layer::Attention(op) => self.attention(op),
 
             Layer::BatchNorm(op) => {
@@ -159,15 +157,6 @@ impl Lowering {
         let mut shape = vec![1; rank.saturating_sub(tensor.shape.len())];
         shape.extend(tensor.shape.iter());
         Ok(self.node("Reshape", [self.value(tensor)?, sizes(&shape)]))
-    }
-
-    /// ONNX counts a negative index from the end, which would score an id of -1 as the last one. Such an
-    /// index is moved past the end, where it is an error.
-    fn embedding(&mut self, op: &EmbeddingOpIr) -> Lowered {
-        let indices = self.value(&op.indices)?;
-        let is_negative = self.node("Less", [indices.clone(), index(0)]);
-        let checked = self.node("Where", [is_negative, index(op.weights.shape[0]), indices]);
-        Ok(self.node("Gather", [self.value(&op.weights)?, checked]))
     }
 
     /// Follows `attention_fallback` of burn-backend. The tensors are `[rows, heads, tokens, width]`.

@@ -148,7 +148,13 @@ impl Lowering {
         attributes: impl Into<Vec<AttributeProto>>,
     ) -> Value {
         let origin = self.origin.clone();
-        self.nodes.push(Node { operator, inputs: inputs.into(), attributes: attributes.into(), origin });
+        self.nodes.push(Node {
+            operator,
+            inputs: inputs.into(),
+            attributes: attributes.into(),
+            origin,
+            note: None,
+        });
         Value::Node(self.nodes.len() - 1)
     }
 

@@ -4,6 +4,7 @@
 
 mod cluster;
 mod errors;
+mod indices;
 mod linear;
 mod networks;
 mod operations;
