@@ -24,9 +24,9 @@ pub enum Error {
 
     /// The forward function reads the values of a tensor, so a recording would hold for one input only.
     #[error(
-        "the forward function reads the values of {tensor}, as `into_scalar` and `into_data` do: control \
-         flow that depends on the data cannot be exported. Compute both branches, and choose with \
-         `mask_where`"
+        "the forward function reads the values of {tensor}, which cannot be exported. In place of `one_hot` \
+         or `one_hot_fill`, compare with `arange`, or use an embedding. In place of a branch on \
+         `into_scalar` or `into_data`, compute both sides, and choose with `mask_where`"
     )]
     DataDependent {
         /// The input that is read, or the operation whose result is.

@@ -32,6 +32,13 @@ fn control_flow_that_depends_on_the_data_is_named() {
 }
 
 #[test]
+fn the_error_for_one_hot_names_a_replacement() {
+    let advice = "`one_hot` or `one_hot_fill`, compare with `arange`";
+    refused(export(), advice, |x| x.abs().int().one_hot::<3>(3));
+    refused(export(), advice, |x| x.abs().int().one_hot_fill::<3>(3, 1.0, 0.0, -1));
+}
+
+#[test]
 fn a_graph_that_changes_with_the_number_of_rows_is_refused() {
     refused(export(), "`DivScalar` changes with the number of rows", |x| x.clone() / x.dims()[0] as f32);
     refused(export(), "changes with the number of rows", |x| Tensor::cat(x.iter_dim(0).collect(), 0));

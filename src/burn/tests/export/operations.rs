@@ -116,6 +116,10 @@ fn integers_and_booleans() {
         let whole = (x * 9.0).int();
         (whole.clone() / 2, whole.clone().remainder_scalar(4), (whole.clone() * whole + 1).float())
     });
+    check("one-hot", |x| {
+        let classes = Tensor::arange(0..3, &x.device()).unsqueeze::<4>();
+        (x.abs() * 3.0).int().unsqueeze_dim(3).equal(classes).float()
+    });
     check("comparisons", |x| {
         let other = x.clone().flip([2]);
         let pairs = (x.clone().greater(other.clone()), x.clone().lower(other.clone()));
