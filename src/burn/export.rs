@@ -23,10 +23,34 @@ const ROWS_CHECKED_ALONE: usize = 16;
 #[must_use]
 pub struct Export {
     name: String,
-    version: u32,
+    version: Option<u32>,
+    backend: Option<Backend>,
     inputs: Vec<Port>,
     outputs: Vec<Port>,
     tolerance: f64,
+}
+
+/// The backend on which nodes run a model.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Backend {
+    /// Embergrid's own CPU kernels, which are much faster for small networks.
+    Native,
+    /// burn-ndarray, on the CPU.
+    Ndarray,
+    /// burn-wgpu, on a GPU. Every node must be built with the feature `gpu`.
+    Wgpu,
+}
+
+impl Backend {
+    /// Its name in a manifest.
+    fn name(self) -> &'static str {
+        match self {
+            Backend::Native => "native",
+            Backend::Ndarray => "ndarray",
+            Backend::Wgpu => "wgpu",
+        }
+    }
 }
 
 /// An input or an output.
@@ -35,6 +59,15 @@ struct Port {
     name: String,
     /// The features of an input, or the labels of an output.
     elements: Vec<String>,
+    /// Whether an input gets NaN for a null feature.
+    takes_nulls: bool,
+}
+
+impl Port {
+    fn new(name: &str, elements: impl IntoIterator<Item: ToString>) -> Port {
+        let elements = elements.into_iter().map(|element| element.to_string()).collect();
+        Port { name: name.to_owned(), elements, takes_nulls: false }
+    }
 }
 
 /// An input or an output with its values for the sample.
@@ -59,29 +92,53 @@ impl Sampled<'_> {
 }
 
 impl Export {
-    /// Begins the export of a version of a model. Versions count from 1, and a cluster never reuses one.
-    pub fn new(name: &str, version: u32) -> Export {
-        Export { name: name.to_owned(), version, inputs: Vec::new(), outputs: Vec::new(), tolerance: 1e-5 }
+    /// Begins the export of a model. A cluster gives it the next version, unless it equals the latest.
+    pub fn new(name: &str) -> Export {
+        Export {
+            name: name.to_owned(),
+            version: None,
+            backend: None,
+            inputs: Vec::new(),
+            outputs: Vec::new(),
+            tolerance: 1e-5,
+        }
+    }
+
+    /// Fixes the model's version. Versions count from 1, and a cluster never reuses one.
+    pub fn version(mut self, version: u32) -> Export {
+        self.version = Some(version);
+        self
+    }
+
+    /// Chooses the backend. The default is the node's `scoring.backend`, or else [`Backend::Ndarray`].
+    pub fn backend(mut self, backend: Backend) -> Export {
+        self.backend = Some(backend);
+        self
     }
 
     /// Names the next input tensor, and the features that fill one of its rows in row-major order. A binding
     /// reads each feature from the column of that name. A single feature may be a vector that fills the row.
     pub fn input(mut self, name: &str, features: impl IntoIterator<Item: ToString>) -> Export {
-        let elements = features.into_iter().map(|feature| feature.to_string()).collect();
-        self.inputs.push(Port { name: name.to_owned(), elements });
+        self.inputs.push(Port::new(name, features));
+        self
+    }
+
+    /// Like [`input`](Self::input), for a tensor of floats whose features may be null or NaN. The forward
+    /// function sees NaN for both. Other inputs refuse such a row.
+    pub fn input_with_nulls(mut self, name: &str, features: impl IntoIterator<Item: ToString>) -> Export {
+        self.inputs.push(Port { takes_nulls: true, ..Port::new(name, features) });
         self
     }
 
     /// Names the next output tensor.
     pub fn output(mut self, name: &str) -> Export {
-        self.outputs.push(Port { name: name.to_owned(), elements: Vec::new() });
+        self.outputs.push(Port { name: name.to_owned(), elements: Vec::new(), takes_nulls: false });
         self
     }
 
     /// Names the next output tensor, and the class of each element of its rows.
     pub fn output_with_labels(mut self, name: &str, labels: impl IntoIterator<Item: ToString>) -> Export {
-        let elements = labels.into_iter().map(|label| label.to_string()).collect();
-        self.outputs.push(Port { name: name.to_owned(), elements });
+        self.outputs.push(Port::new(name, labels));
         self
     }
 
@@ -152,7 +209,7 @@ impl Export {
     }
 
     fn check_settings(&self) -> Result<()> {
-        if self.version == 0 {
+        if self.version == Some(0) {
             return Err(Error::Invalid("the version is 0, and versions count from 1".to_owned()));
         }
         if !self.tolerance.is_finite() || self.tolerance < 0.0 {
@@ -210,6 +267,9 @@ impl Export {
             if input.port.elements.len() != input.row_size() {
                 table.insert("shape".to_owned(), signed(input.row_shape()).into());
             }
+            if input.port.takes_nulls {
+                table.insert("null".to_owned(), "nan".into());
+            }
             inputs.push(table);
         }
 
@@ -223,10 +283,9 @@ impl Export {
             outputs.push(table);
         }
 
-        let manifest = toml! {
+        let mut manifest = toml! {
             format = 1
             name = (self.name.clone())
-            version = (self.version)
             file = (MODEL_FILE)
             kind = "onnx"
             inputs = (inputs)
@@ -240,6 +299,12 @@ impl Export {
             [training]
             library = "burn==0.22"
         };
+        if let Some(version) = self.version {
+            manifest.insert("version".to_owned(), version.into());
+        }
+        if let Some(backend) = self.backend {
+            manifest.insert("backend".to_owned(), backend.name().into());
+        }
         format!("# Written by embergrid-burn.\n{manifest}")
     }
 }
@@ -279,6 +344,14 @@ fn check_rows(side: &str, tensors: &[Sampled<'_>], rows: usize) -> Result<()> {
 
 fn check_features(inputs: &[Sampled<'_>]) -> Result<()> {
     for input in inputs {
+        if input.port.takes_nulls && input.element != Element::Float {
+            return Err(Error::Invalid(format!(
+                "the input `{}` cannot take nulls, because only floats have NaN: call `input`, and replace \
+                 nulls with `coalesce` in the binding",
+                input.port.name
+            )));
+        }
+
         let features = input.port.elements.len();
         if features != input.row_size() && features != 1 {
             return Err(Error::Invalid(format!(

@@ -12,7 +12,7 @@
 //! let module = LinearConfig::new(2, 1).init(&device);
 //! let sample = Tensor::<2>::from_floats([[3.0, 6.0], [30.0, 1.0]], &device);
 //!
-//! let model = Export::new("churn", 1)
+//! let model = Export::new("churn")
 //!     .input("customer", ["months", "calls"])
 //!     .output("risk")
 //!     .record(&module, sample, |module, customer| sigmoid(module.forward(customer)))?;
@@ -37,6 +37,6 @@ mod onnx;
 mod tensors;
 
 pub use error::{Error, Result};
-pub use export::Export;
+pub use export::{Backend, Export};
 pub use model::Model;
 pub use tensors::Tensors;

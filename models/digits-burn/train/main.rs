@@ -98,7 +98,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     let is_right = model.logits(pixels.clone()).argmax(1).squeeze_dim(1).equal(digits);
     println!("accuracy on the held-out quarter: {:.4}", is_right.float().mean().into_scalar::<f32>());
 
-    Export::new("digits-burn", 1)
+    Export::new("digits-burn")
+        .version(1)
         .input("pixels", (0..PIXELS).map(|pixel| format!("pixel_{pixel}")))
         .output_with_labels("probabilities", 0..DIGITS)
         .record(&model, pixels.narrow(0, 0, GOLDEN_ROWS), Digits::probabilities)?

@@ -8,10 +8,10 @@ use std::{
 };
 
 use burn::{
-    nn::{Linear, LinearConfig},
+    nn::{Linear, LinearConfig, Relu},
     prelude::*,
 };
-use embergrid_burn::{Export, Tensors};
+use embergrid_burn::{Backend, Export, Tensors};
 use embergrid_client::{Client, Map};
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -148,7 +148,7 @@ async fn serve_vectors(cluster: &Cluster, client: &Client) -> Served {
     let layer = LinearConfig::new(6, 1).init(&device);
     let forward = |layer: &Linear, x: Tensor<3>| layer.forward(x.transpose().flatten::<2>(1, 2));
     let input = random([ROWS, 2, 3], &device);
-    let export = Export::new("vectors", 1).input("x", ["embedding"]).output("score");
+    let export = Export::new("vectors").input("x", ["embedding"]).output("score");
     let model = export.record(&layer, input.clone(), forward).unwrap();
     client.deploy(model.into()).await.unwrap();
 
@@ -185,4 +185,33 @@ async fn writes_get_the_scores_of_burn_through_a_failover() {
     for served in &all {
         served.write_all(ROWS).await;
     }
+}
+
+#[tokio::test]
+async fn a_cluster_follows_the_settings_of_an_export() {
+    let cluster = Cluster::start();
+    let client = Client::connect(&cluster.addresses.join(",")).await.unwrap();
+
+    // The score is the feature, or `default` for a null.
+    let sample = Tensor::<2>::from_floats([[1.0], [f32::NAN]], &Device::flex());
+    let deploy = async |export: &Export, default: f32| {
+        let forward = |_: &Relu, x: Tensor<2>| x.clone().mask_fill(x.is_nan(), default);
+        let model = export.record(&Relu::new(), sample.clone(), forward).unwrap();
+        client.deploy(model.into()).await.unwrap().version
+    };
+
+    let export = Export::new("nulls").input_with_nulls("x", ["x"]).output("score").backend(Backend::Native);
+    assert_eq!(deploy(&export, 7.0).await, 1);
+    assert_eq!(deploy(&export, 7.0).await, 1);
+    assert_eq!(deploy(&export, 8.0).await, 2);
+    assert_eq!(deploy(&export.version(5), 9.0).await, 5);
+
+    let shown =
+        embergrid().args(["--addr", &cluster.addresses[0], "model", "show", "nulls@1"]).output().unwrap();
+    let shown = String::from_utf8_lossy(&shown.stdout);
+    assert!(shown.contains("native") && !shown.contains("ndarray"), "{shown}");
+
+    cluster.bind("nulls", r#"{ name = "x", type = "f32", nullable = true }"#);
+    let put = client.map("nulls").await.unwrap().put(1, &json!({ "x": null })).await.unwrap();
+    assert_eq!(put.score("score").and_then(|score| score.as_f64()), Some(7.0));
 }

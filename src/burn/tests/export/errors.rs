@@ -6,7 +6,7 @@ use embergrid_burn::{Export, Tensors};
 use crate::random;
 
 fn export() -> Export {
-    Export::new("refused", 1).input("x", ["a", "b", "c"]).output("y")
+    Export::new("refused").input("x", ["a", "b", "c"]).output("y")
 }
 
 /// Checks that the export of a function of a tensor `[rows, 3]` fails, with `expected` in its message.
@@ -61,7 +61,7 @@ fn a_panic_is_an_error() {
 
 #[test]
 fn the_names_must_fit_the_tensors() {
-    let named = || Export::new("refused", 1);
+    let named = || Export::new("refused");
     refused(named().output("y"), "call `input` once for each", |x| x);
     refused(export(), "call `output` once for each", |x| (x.clone(), x.exp()));
     refused(export().output("x"), "a name of its own", |x| (x.clone(), x.exp()));
@@ -71,4 +71,14 @@ fn the_names_must_fit_the_tensors() {
         "3 values in a row, and 2 labels",
         |x| x,
     );
+}
+
+#[test]
+fn impossible_settings_are_refused() {
+    refused(export().version(0), "versions count from 1", |x| x);
+
+    let ids = random([4, 1], &Device::flex()).int();
+    let export = Export::new("refused").input_with_nulls("ids", ["id"]).output("y");
+    let error = export.record(&Relu::new(), ids, |_, ids| ids.float()).unwrap_err().to_string();
+    assert!(error.contains("the input `ids` cannot take nulls"), "{error}");
 }

@@ -12,7 +12,7 @@ use crate::{embergrid, random_ids, verify};
 fn check(operation: &str, forward: impl Fn(&Embedding, Tensor<2, Int>) -> Tensor<2>) {
     let device = Device::flex();
     let table = EmbeddingConfig::new(50, 1).init(&device);
-    let export = Export::new("ids", 1).input("ids", ["id"]).output("y");
+    let export = Export::new("ids").input("ids", ["id"]).output("y");
     let model = export.record(&table, random_ids([4, 1], 50, &device), forward).unwrap();
     verify(&model);
 

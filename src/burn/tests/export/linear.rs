@@ -17,7 +17,7 @@ fn export<M: Module, O: Tensors, const D: usize>(
     shape: [usize; D],
     forward: impl Fn(&M, Tensor<D>) -> O,
 ) -> Model {
-    let export = Export::new("linear", 1).input("x", ["values"]).output("y");
+    let export = Export::new("linear").input("x", ["values"]).output("y");
     let recorded = export.record(module, random(shape, &Device::flex()), forward);
     recorded.unwrap_or_else(|error| panic!("{shape:?}: {error}"))
 }

@@ -44,7 +44,7 @@ pub(crate) trait Network: Module {
     }
 
     fn export(&self, sample: Self::Input) -> Model {
-        let mut export = Export::new(Self::NAME, 1).output("score");
+        let mut export = Export::new(Self::NAME).output("score");
         for &(name, count) in Self::INPUTS {
             export = export.input(name, numbered(name, count));
         }

@@ -21,7 +21,7 @@ use crate::{numbered, random, verify};
 /// Verifies a function of a module and a tensor of the shape `[rows, 4, 6]`.
 fn check_with<M: Module, O: Tensors>(name: &str, module: &M, forward: impl Fn(&M, Tensor<3>) -> O) {
     let sample = random([5, 4, 6], &Device::flex());
-    let mut export = Export::new(name, 1).input("x", numbered("x", 24));
+    let mut export = Export::new(name).input("x", numbered("x", 24));
     for output in numbered("y", forward(module, sample.clone()).values().len()) {
         export = export.output(&output);
     }
@@ -254,7 +254,7 @@ fn grouped_query_attention() {
 /// Verifies a function of each of some numbers.
 fn check_at(name: &str, numbers: &[f32], forward: impl Fn(Tensor<1>) -> Tensor<1>) {
     let sample = Tensor::<1>::from_floats(numbers, &Device::flex());
-    let export = Export::new(name, 1).input("x", ["x"]).output("y");
+    let export = Export::new(name).input("x", ["x"]).output("y");
     verify(&export.record(&Relu::new(), sample, |_, x| forward(x)).unwrap());
 }
 
