@@ -179,7 +179,8 @@ async fn writes_get_the_scores_of_burn_through_a_failover() {
     let towers = &all[1];
     let mut row = towers.rows[0].clone();
     row["user_0"] = json!(-1);
-    assert!(!towers.map.put(0, &row).await.is_ok_and(|put| put.is_scored()));
+    let error = towers.map.put(0, &row).await.unwrap_err().to_string();
+    assert!(error.contains("node `Embedding "), "{error}");
 
     cluster.nodes[0].kill().unwrap();
     for served in &all {
