@@ -83,7 +83,7 @@ fn a_rolling_map_is_loaded_from_seconds_and_checked_by_its_export() {
     desk.run("map export pay DIR/export.csv").json();
     let written = desk.onboard("--rows DIR/export.csv --expect prediction");
     assert_eq!((&written["comparison"]["rows"], &written["comparison"]["different"]), (&json!(4), &json!(0)));
-    assert_eq!(written["files"].as_array().unwrap().len(), 2, "the schema stays: {written}");
+    assert_eq!(written["files"].as_array().unwrap().len(), 0, "schema and model stay: {written}");
 
     // The model reads `amount` through a rolling feature.
     desk.write("lacks.jsonl", r#"{"id": 9, "card": "a", "time": "2024-03-01T01:00:00Z", "age": null}"#);
