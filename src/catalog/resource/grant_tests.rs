@@ -19,7 +19,7 @@ use crate::{change::tests::metadata::version as sample_version, command::Command
 const PLAIN: &[(&str, &str)] = &[
     ("map", "kind events when_full ttl max_idle max_memory"),
     ("map.key", "name type affinity index"),
-    ("map.columns", "name type nullable label min max"),
+    ("map.columns", "name type nullable label stored min max"),
     ("map.scores", "name type"),
     ("map.computed", "name"),
     ("map.rolling", "entity time lateness keep future"),
