@@ -220,7 +220,8 @@ def test_every_file_format_gives_the_same_reference(name, bound, booster, comman
     files = [("file", ("model.txt", model.read_bytes())), ("file", ("rows.jsonl", lines))]
     assert requests.post(f"http://{address}/v1/models/{name}/versions?reference=rows.jsonl", files=files).ok
     bound(f"{name}@1")[0].put_all(training)
-    for version in (1, 2, 3):
+    # CSV and Parquet give the very same reference, and so one version. JSON has rounded the numbers.
+    for version in (1, 2):
         binding = bound(f"{name}@{version}")[1]
         report = json.loads(command("--json", "binding", "drift", binding.name, "--where", "true").stdout)
         assert {one["psi"] for one in report["variables"]} == {0}
