@@ -23,6 +23,7 @@
 //! | `admin` | resources, jobs, status, backups, connectors | [`Service::call`], [`backup`], [`connectors`] |
 //! | `peers` | calls to other nodes on behalf of a client | [`gather`] |
 //! | `flow_control` | limits, throttling and fair use of threads | [`Limits`], [`offload`] |
+//! | `write_tracing` | the time that writes spend in each stage | [`Limits::slow_write_ms`] |
 //! | `encoding` | rows and requests as protobuf and JSON | [`rows`], [`row_json`], [`bounded_json`] |
 //!
 //! # Errors
@@ -48,6 +49,7 @@ mod service;
 mod session;
 mod start;
 pub mod stream;
+mod write_tracing;
 
 pub use self::{
     access::{Caller, CodeGrant, Context, Handle, LoginProvider},

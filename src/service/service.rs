@@ -26,6 +26,7 @@ use crate::{
     flow_control::{limits::Limits, throttle::Throttle},
     pipeline::{WindowQueues, WriteOptions, read_row, write_row},
     query::{KeyScans, Scans},
+    write_tracing::WriteTracer,
 };
 
 /// A handle to the service of one node. Clones share all state.
@@ -38,6 +39,7 @@ pub struct Service {
     pub(super) key_scans: KeyScans,
     pub(super) window_queues: WindowQueues,
     pub(super) throttle: Arc<Throttle>,
+    pub(super) tracer: Arc<WriteTracer>,
     pub(super) traffic: RecentTraffic,
     pub(super) restores: RunningRestores,
     pub(super) audit_files: Option<UserFiles>,
@@ -113,8 +115,7 @@ impl Service {
 
     /// Reads one row. Fails with `not_found` if there is none.
     pub async fn get(&self, caller: &Caller, map: &MapView, key: &Key) -> Result<Record> {
-        let record =
-            read_row(&self.grid, self.limits, caller, map, key).await?.ok_or_else(|| no_row(map, key))?;
+        let record = read_row(self, caller, map, key).await?.ok_or_else(|| no_row(map, key))?;
         self.check_answer(caller, record.size()).map(|()| record)
     }
 
@@ -209,7 +210,7 @@ impl Service {
         verb: Verb,
         options: WriteOptions,
     ) -> Result<Outcome> {
-        write_row(&self.grid, self.limits, caller, row, verb, options).await
+        write_row(self, caller, row, verb, options).await
     }
 }
 

@@ -27,6 +27,7 @@ use crate::{
     pipeline,
     query::{self, KeyScans, Scans, sample, size},
     service::Service,
+    write_tracing::{self, WriteTracer},
 };
 
 /// The settings of a [`Service`].
@@ -83,12 +84,14 @@ impl Service {
             host.start_backups(grid.clone(), BackupAudit(audit.clone()));
         }
 
+        let tracer = Arc::new(WriteTracer::new(&grid, limits.slow_write_ms));
         let service = Service {
             grid,
             limits,
             access,
             scans: Scans::default(),
             key_scans: KeyScans::default(),
+            tracer,
             traffic,
             restores,
             audit_files: audit.user_files(),
@@ -104,9 +107,10 @@ impl Service {
 }
 
 /// Answers the calls of other nodes from now on.
-fn serve_peers(Service { grid, limits, scans, traffic, audit_files, throttle, .. }: &Service) {
+fn serve_peers(Service { grid, limits, scans, traffic, audit_files, throttle, tracer, .. }: &Service) {
     let Some(net) = grid.net() else { return };
-    pipeline::serve(grid, net, throttle);
+    pipeline::serve(grid, net, throttle, tracer);
+    write_tracing::serve(grid, net, tracer);
     query::serve(grid, net, scans);
     size::serve(grid, net);
     comparison::serve(grid, net);

@@ -179,6 +179,11 @@ impl Histogram {
         self.add(self.scale.bucket(value), 1, value);
     }
 
+    /// Records `value` as often as `count` says.
+    pub fn record_many(&self, value: u64, count: u64) {
+        self.add(self.scale.bucket(value), count, value.saturating_mul(count));
+    }
+
     /// The number of values in a bucket.
     pub(super) fn count(&self, bucket: usize) -> u64 {
         self.counts.get(bucket).map_or(0, |count| count.load(Relaxed))

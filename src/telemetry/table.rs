@@ -74,6 +74,12 @@ families! {
     operation_durations(map, kind): Histogram(DURATION) = "embergrid_operation_duration_seconds",
         "From the decoding of an operation to its reply, by `map` and `kind`.";
 
+    // The stages of writes.
+    write_stage_durations(stage): Histogram(DURATION) = "embergrid_write_stage_duration_seconds",
+        "Time that writes of clients spent in a `stage`. A write counts only in the stages in which it waited.";
+    slow_writes(): Counter = "embergrid_slow_writes_total",
+        "Writes of clients that took `server.slow_write_ms` or longer.";
+
     // Bindings (`bindings.rs`).
     scores(binding, model, version, outcome): Counter = "embergrid_scores_total",
         "Rows that a binding has tried to score, by outcome.";

@@ -36,6 +36,7 @@ mod repairs;
 mod resources;
 mod restore;
 mod row_json;
+mod slow_writes;
 mod sql;
 mod storage;
 mod texts;

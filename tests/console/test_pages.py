@@ -34,6 +34,7 @@ def pages(grid):
         "connectors": (route("operate/connectors", dead="events-in"), HTML),
         "jobs": ("operate/jobs", "SET n = n + 0"),
         "nodes": ("operate/nodes", "node3"),
+        "slow-writes": ("operate/slow-writes", "from all nodes"),
         "backups": ("operate/backups", "takes no backups"),
         "users": ("operate/users", "Rotate token"),
         "audit": ("operate/audit", "Grid/Sql"),

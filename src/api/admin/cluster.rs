@@ -23,6 +23,14 @@ pub struct GetRates {
     pub seconds: Option<usize>,
 }
 
+/// The newest writes that took `server.slow_write_ms` or longer, on all nodes, with their time in each stage.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ListSlowWrites {
+    /// The maximum number of entries; by default 100.
+    pub limit: Option<u32>,
+}
+
 /// Starts moving all replicas off a node. Its state becomes `drained` when it can be stopped.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

@@ -15,6 +15,7 @@ use crate::{
         job::{Job, JobList},
         query::{QueryList, RunningQuery},
         revisions::RevisionLog,
+        slow_writes::SlowWriteList,
         status::ClusterStatus,
     },
     resource::{Applied, Resource},
@@ -108,6 +109,7 @@ calls! {
 
     Status()                   -> ClusterStatus,      Read,       Monitor,                    200 GET "/v1/cluster/status";
     GetRates()                 -> Rates,              Read,       Monitor,                    200 GET "/v1/cluster/rates";
+    ListSlowWrites()           -> SlowWriteList,      Read,       Monitor,                    200 GET "/v1/cluster/slow-writes";
     DrainNode(node)            -> AffectedNode,       Once,       Operate,                    202 POST "/v1/cluster/nodes/{node}/drain";
     ForgetNode(node)           -> AffectedNode,       Once,       Operate,                    200 POST "/v1/cluster/nodes/{node}/forget";
     ResetLost()                -> AffectedPartitions, Once,       Operate,                    200 POST "/v1/cluster/reset-lost";

@@ -11,5 +11,6 @@ pub mod job;
 pub mod query;
 pub mod reasons;
 pub mod revisions;
+pub mod slow_writes;
 pub mod status;
 pub mod verification;

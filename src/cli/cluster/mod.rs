@@ -12,6 +12,7 @@ mod forget;
 mod reset_lost;
 mod reset_time;
 mod resolve;
+mod slow_writes;
 mod status;
 
 /// Inspect, maintain and recover the cluster.
@@ -25,6 +26,7 @@ pub(super) struct Cluster {
 #[derive(Debug, Subcommand)]
 enum Command {
     Status(status::Status),
+    SlowWrites(slow_writes::SlowWrites),
     Drain(drain::Drain),
     Forget(forget::Forget),
     Ca(ca::Ca),
@@ -38,6 +40,7 @@ impl Cluster {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
         match self.command {
             Command::Status(command) => command.run(env).await,
+            Command::SlowWrites(command) => command.run(env).await,
             Command::Drain(command) => command.run(env).await,
             Command::Forget(command) => command.run(env).await,
             Command::Ca(command) => command.run(env).await,

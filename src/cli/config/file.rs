@@ -233,6 +233,9 @@ pub struct ServerSection {
     /// A query that works for this long is logged when it ends. Waiting for its client does not count. 0 logs
     /// none.
     pub slow_query_ms: u32,
+    /// A write that takes this long from its arrival to its reply is logged, with its time in each stage. 0
+    /// logs none.
+    pub slow_write_ms: u32,
     /// Host names that the node accepts, in addition to IP addresses, `localhost` and the nodes' advertised
     /// names.
     pub hosts: Addresses,
@@ -392,6 +395,7 @@ impl Default for ServerSection {
             connections: limits.connections,
             query_timeout_s: limits.query_timeout_s,
             slow_query_ms: limits.slow_query_ms,
+            slow_write_ms: limits.slow_write_ms,
             receive_bytes: runtime::Options::default().receive_bytes,
             hosts: Addresses::default(),
             subscriber_credits: runtime::Options::default().subscriber_credits,

@@ -21,7 +21,7 @@ pub(super) struct Range {
 }
 
 /// Every numeric setting.
-pub(super) fn ranges(config: &Config) -> [Range; 37] {
+pub(super) fn ranges(config: &Config) -> [Range; 38] {
     let Config { node, partition, scoring, models, server, .. } = config;
     let range = |key, value, min, max| Range { key, value, min, max };
     let backups = usize::from(node.backup_count);
@@ -49,6 +49,7 @@ pub(super) fn ranges(config: &Config) -> [Range; 37] {
         range("server.receive_bytes", server.receive_bytes, server.model_bytes, UNLIMITED),
         range("server.query_timeout_s", server.query_timeout_s as usize, 1, UNLIMITED),
         range("server.slow_query_ms", server.slow_query_ms as usize, 0, UNLIMITED),
+        range("server.slow_write_ms", server.slow_write_ms as usize, 0, UNLIMITED),
         range("server.subscriber_credits", server.subscriber_credits as usize, 1, UNLIMITED),
         range("models.operators", models.operators, 1, UNLIMITED),
         range("models.depth", models.depth, 1, UNLIMITED),

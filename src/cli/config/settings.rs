@@ -137,6 +137,7 @@ impl Settings {
             connections: config.server.connections,
             query_timeout_s: config.server.query_timeout_s,
             slow_query_ms: config.server.slow_query_ms,
+            slow_write_ms: config.server.slow_write_ms,
         };
 
         Ok(Settings {

@@ -28,8 +28,8 @@
 //! 14. `primary` dispatches the inputs of a primary, replicates its log, and takes and hands over its role.
 //! 15. `core` is the [`Core`], which hands each input to the replica's present role.
 //!
-//! The files beside them (requests, limits, timing and containers) import none of the directories. The
-//! re-exports below are for other modules: code in here imports an item by the path that defines it.
+//! The files beside them (requests, timelines, limits, timing and containers) import none of the directories.
+//! The re-exports below are for other modules: code in here imports an item by the path that defines it.
 //! `tests/architecture/partition.rs` checks the imports against this list.
 //!
 //! Architecture invariants:
@@ -61,6 +61,7 @@ mod scores;
 mod sorted_queue;
 #[cfg(test)]
 pub(crate) mod tests;
+mod timeline;
 mod timing;
 mod upkeep;
 mod view;
@@ -120,6 +121,7 @@ pub use scores::{
     requests::Ticket,
     unscored::{Cause, Unscored},
 };
+pub use timeline::Timeline;
 pub use timing::Timing;
 pub use upkeep::eviction::{Evicted, Eviction};
 pub(crate) use view::latest::LatestPlan;

@@ -42,15 +42,27 @@ impl Journal {
     /// Logs what the worker has appended, with one write, and hands it the receipts that are due. Returns
     /// true if there were any, in which case the worker may have more to do. Call it before
     /// [`Worker::flush`].
-    pub fn commit(&mut self, now: Now, worker: &mut Worker, effects: &mut Vec<Effect>) -> bool {
+    ///
+    /// If there are receipts, it calls `now` for their time, so that the worker sees how long the write took.
+    pub fn commit(
+        &mut self,
+        now: impl FnOnce() -> Now,
+        worker: &mut Worker,
+        effects: &mut Vec<Effect>,
+    ) -> bool {
         self.write(worker);
 
         let durable = self.storage.durable();
         let due = self.open.waiting.partition_point(|(end, ..)| *end <= durable);
+        if due == 0 {
+            return false;
+        }
+
+        let now = now();
         for (_, partition, receipt) in self.open.waiting.drain(..due) {
             worker.handle(now, Input::Written(partition, receipt), effects);
         }
-        due > 0
+        true
     }
 
     /// Whether receipts wait for [`Storage::sync`].

@@ -14,7 +14,7 @@ use crate::{
     feed,
     partition::{
         Decided, Difference, Dormant, Entry, FillKind, NewLabel, Outcome, ProcessorTask, ReasonsTask,
-        ReplyTo, Request, ScoreTask, Served, WorkReply,
+        ReplyTo, Request, ScoreTask, Served, Timeline, WorkReply,
     },
     store::Reader,
 };
@@ -28,6 +28,8 @@ pub enum Effect {
         reply_to: ReplyTo,
         /// The answer.
         answer: Result<Outcome, Error>,
+        /// The time that the request has spent in each stage.
+        timeline: Timeline,
     },
     /// Answer the batch of a source or a job.
     WorkReply(ReplyTo, Result<WorkReply, Error>),

@@ -33,7 +33,7 @@ use super::{
 };
 use crate::{
     feed, partition,
-    partition::{Account, Core, DiskWrite, Exchange, Limits, PrefetchStep, ReplyTo, Timing, View},
+    partition::{Account, Core, DiskWrite, Exchange, Limits, PrefetchStep, ReplyTo, Timeline, Timing, View},
     store::PREFETCH_BATCH,
 };
 
@@ -380,7 +380,7 @@ impl Worker {
 
         let error = self.elsewhere(partition);
         if matches!(input, partition::Input::Request(_)) {
-            effects.push(Effect::Reply { reply_to, answer: Err(error) });
+            effects.push(Effect::Reply { reply_to, answer: Err(error), timeline: Timeline::default() });
         } else {
             effects.push(Effect::WorkReply(reply_to, Err(error)));
         }
@@ -508,7 +508,9 @@ impl Worker {
 
         for effect in self.from_core.drain(..) {
             let passed_on = match effect {
-                partition::Effect::Reply { reply_to, answer } => Effect::Reply { reply_to, answer },
+                partition::Effect::Reply { reply_to, answer, timeline } => {
+                    Effect::Reply { reply_to, answer, timeline }
+                }
                 partition::Effect::WorkReply(reply_to, reply) => Effect::WorkReply(reply_to, reply),
                 partition::Effect::Score(task) => Effect::Score(partition, task),
                 partition::Effect::Invoke(task) => Effect::Invoke(partition, task),

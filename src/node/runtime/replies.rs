@@ -13,7 +13,7 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-use embergrid_core::partition::{Outcome, ReplyTo, WorkReply};
+use embergrid_core::partition::{Outcome, ReplyTo, Timeline, WorkReply};
 use embergrid_types::{Error, Result};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::oneshot;
@@ -25,6 +25,8 @@ pub struct Reply {
     pub tag: u64,
     /// The operation's result.
     pub answer: Result<Outcome>,
+    /// The time that the operation has spent in each stage.
+    pub timeline: Timeline,
 }
 
 /// The connection number reserved for single calls.
@@ -102,7 +104,7 @@ impl Connections {
     pub(super) fn answer(&self, answers: impl IntoIterator<Item = (ReplyTo, Result<Outcome>)>) {
         let mut deliveries = Deliveries::default();
         for (reply_to, answer) in answers {
-            deliveries.push(self, reply_to, answer);
+            deliveries.push(self, reply_to, answer, Timeline::default());
         }
         deliveries.flush(self);
     }
@@ -168,7 +170,13 @@ pub(super) struct Deliveries {
 
 impl Deliveries {
     /// Adds an answer.
-    pub(super) fn push(&mut self, connections: &Connections, reply_to: ReplyTo, answer: Result<Outcome>) {
+    pub(super) fn push(
+        &mut self,
+        connections: &Connections,
+        reply_to: ReplyTo,
+        answer: Result<Outcome>,
+        timeline: Timeline,
+    ) {
         if reply_to.connection == CALLS {
             return connections.calls.answer(reply_to, answer);
         }
@@ -176,7 +184,7 @@ impl Deliveries {
             self.flush(connections);
             self.connection = reply_to.connection;
         }
-        self.run.push(Reply { tag: reply_to.tag, answer });
+        self.run.push(Reply { tag: reply_to.tag, answer, timeline });
     }
 
     /// Delivers the buffered replies.

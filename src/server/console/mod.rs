@@ -75,6 +75,7 @@ const ASSETS: &[(&str, &str)] = assets![
     "pages/operate/jobs.js",
     "pages/operate/nodes.js",
     "pages/operate/page.js",
+    "pages/operate/slow_writes.js",
     "pages/operate/users.js",
     "pages/overview/decisions.js",
     "pages/overview/health.js",

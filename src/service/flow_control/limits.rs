@@ -26,6 +26,8 @@ pub struct Limits {
     pub query_timeout_s: u32,
     /// A query that works this many milliseconds or longer is logged as slow. With 0, none is logged.
     pub slow_query_ms: u32,
+    /// A write that takes this many milliseconds or longer is logged as slow. With 0, none is logged.
+    pub slow_write_ms: u32,
 }
 
 impl Default for Limits {
@@ -41,6 +43,7 @@ impl Default for Limits {
             connections: 10_000,
             query_timeout_s: 3_600,
             slow_query_ms: 1_000,
+            slow_write_ms: 100,
         }
     }
 }

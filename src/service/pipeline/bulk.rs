@@ -182,7 +182,7 @@ impl Bulk {
     /// Executes one window, with retries. Returns a result for each of its operations.
     async fn execute(&mut self, window: &[BulkOperation]) -> Vec<Result<Done>> {
         yield_now().await;
-        let Service { grid, limits, window_queues, .. } = &self.service;
+        let Service { grid, window_queues, .. } = &self.service;
         let is_slow = are_scored(window) && self.max_writes() < Self::WINDOW;
         // The permit limits the windows in flight for a slow model.
         let window_permit =
@@ -193,7 +193,7 @@ impl Bulk {
             .iter()
             .map(|op| SingleAnswer::new(&self.map, &op.key, &op.verb, op.keyed.is_some()))
             .collect();
-        let mut pipeline = Pipeline::open(grid.clone(), *limits, SessionId::default(), &self.caller, answers);
+        let mut pipeline = Pipeline::open(&self.service, SessionId::default(), &self.caller, answers);
         submit(&mut pipeline, &self.map, window);
         // The throttle must see this window in the queues before it admits the next batch.
         drop(permit);

@@ -27,6 +27,7 @@ use super::{
     answer::{Answer, AnswerSink},
     operation::{BatchEnv, Checked, LastUpdate, Operation, no_map},
 };
+use crate::write_tracing::{WriteInfo, WriteTracer};
 
 /// Copies of shorter rows are not reserved.
 const SHORT_ROW_BYTES: usize = 4 << 10;
@@ -48,6 +49,7 @@ pub(super) struct LocalExecutor {
     received: Vec<Reply>,
     last_update: LastUpdate,
     tally: Tally,
+    tracer: Arc<WriteTracer>,
     tenant: Tenant,
     /// The reservation for the stored rows in the answers. It is set only where no client's backpressure
     /// bounds them, as for a batch from another node.
@@ -77,13 +79,13 @@ struct Write {
     redact: bool,
     /// The memory of its copies of a long stored row.
     _copies: Option<Box<Reservation>>,
-    kind: Kind,
-    since_us: u64,
+    info: WriteInfo,
 }
 
 impl LocalExecutor {
-    pub(super) fn open(grid: Grid, tenant: Tenant) -> Self {
+    pub(super) fn open(grid: Grid, tracer: Arc<WriteTracer>, tenant: Tenant) -> Self {
         LocalExecutor {
+            tracer,
             tenant,
             answer_memory: None,
             connection: None,
@@ -155,8 +157,7 @@ impl LocalExecutor {
                     wants_old: wants_old(&request.op),
                     redact,
                     _copies,
-                    kind,
-                    since_us,
+                    info: WriteInfo { kind, partition, request: request.id, arrived_us: since_us },
                 });
                 self.bytes += bytes;
                 self.requests.push((partition, request));
@@ -271,8 +272,9 @@ impl LocalExecutor {
         let polled = connection.poll_replies(cx, &mut received);
         let now_us = self.grid.mono_us();
         let newest = self.grid.newest_view();
+        let mut recorder = self.tracer.recorder(now_us);
 
-        for Reply { tag: slot, answer: mut outcome } in received.drain(..) {
+        for Reply { tag: slot, answer: mut outcome, timeline } in received.drain(..) {
             let Some(write) = self.under_way.try_remove(slot as usize) else { continue };
             self.bytes -= write.bytes;
             if let Ok(outcome) = &mut outcome
@@ -282,10 +284,11 @@ impl LocalExecutor {
             }
             self.tally.count(
                 label(&write.map),
-                write.kind,
+                write.info.kind,
                 Outcome::of(&outcome),
-                now_us.saturating_sub(write.since_us),
+                now_us.saturating_sub(write.info.arrived_us),
             );
+            recorder.add(&write.map, &write.info, Outcome::of(&outcome), &timeline);
 
             let map = outcome.as_ref().map_or(&write.map, |outcome| write.map.for_reply(&newest, outcome));
             let outcome = if write.redact { map.redact(outcome) } else { outcome };

@@ -55,6 +55,7 @@ use self::{
 use crate::{
     access::Caller,
     flow_control::{limits::Limits, throttle::passes},
+    service::Service,
 };
 
 /// Backpressure threshold: no further operation is executed while unsent answers exceed this size.
@@ -87,15 +88,16 @@ pub(super) struct Batch<'a, S> {
 
 impl<S: AnswerSink> Pipeline<S> {
     /// Opens a pipeline for a session. The default session has no request numbers.
-    pub(super) fn open(grid: Grid, limits: Limits, session: SessionId, caller: &Caller, answers: S) -> Self {
+    pub(super) fn open(service: &Service, session: SessionId, caller: &Caller, answers: S) -> Self {
+        let grid = service.grid.clone();
         Pipeline {
-            limits,
+            limits: service.limits,
             session,
             permissions: Permissions::of(caller),
             acknowledged_below: 0,
             view: grid.view(),
             primaries: grid.primaries(),
-            local: LocalExecutor::open(grid.clone(), caller.tenant()),
+            local: LocalExecutor::open(grid.clone(), service.tracer.clone(), caller.tenant()),
             forwarder: Forwarder::new(grid.clone(), session, caller.tenant(), answers.needs_rows()),
             forward_timeout: None,
             answers,

@@ -12,7 +12,7 @@ use embergrid_core::{
     partition::{MapView, Outcome, View},
     store::Record,
 };
-use embergrid_node::runtime::{Grid, RetryBudget};
+use embergrid_node::runtime::RetryBudget;
 use embergrid_types::{CallError, Class, Error, Key, Result, SessionId};
 use tokio::time::timeout;
 
@@ -20,7 +20,7 @@ use super::{Answer, AnswerSink, Operation, Pipeline, idempotency::IdempotencyKey
 use crate::{
     access::Caller,
     encoding::{answers, rows},
-    flow_control::limits::Limits,
+    service::Service,
 };
 
 /// Time limit for the retries of an operation without a deadline.
@@ -71,39 +71,37 @@ pub(super) enum Failure {
 
 /// Reads one row.
 pub(crate) async fn read_row(
-    grid: &Grid,
-    limits: Limits,
+    service: &Service,
     caller: &Caller,
     map: &MapView,
     key: &Key,
 ) -> Result<Option<Record>> {
-    execute(grid, limits, caller, (map, key), Verb::Get(v1::GetOp::default()), WriteOptions::default())
+    execute(service, caller, (map, key), Verb::Get(v1::GetOp::default()), WriteOptions::default())
         .await?
         .read()
 }
 
 /// Executes a write on one row.
 pub(crate) async fn write_row(
-    grid: &Grid,
-    limits: Limits,
+    service: &Service,
     caller: &Caller,
     (map, key): (&MapView, &Key),
     verb: Verb,
     options: WriteOptions,
 ) -> Result<Outcome> {
-    execute(grid, limits, caller, (map, key), verb, options).await?.written()
+    execute(service, caller, (map, key), verb, options).await?.written()
 }
 
 /// Executes one operation. Reads and keyed writes are retried when a node is unavailable, other writes only
 /// if they certainly had no effect.
 async fn execute(
-    grid: &Grid,
-    limits: Limits,
+    service: &Service,
     caller: &Caller,
     (map, key): (&MapView, &Key),
     verb: Verb,
     WriteOptions { deadline_ms, idempotency_key }: WriteOptions,
 ) -> Result<Done> {
+    let grid = &service.grid;
     let start_us = grid.mono_us();
     let time = if deadline_ms > 0 { Duration::from_millis(deadline_ms.into()) } else { RETRY_FOR };
     let mut budget = RetryBudget::until(start_us + time.as_micros() as u64);
@@ -112,7 +110,7 @@ async fn execute(
     let keyed = idempotency_key.and_then(|of| of.identify(map, key, &verb, 0, |_| 0));
     let answer = SingleAnswer::new(map, key, &verb, keyed.is_some());
     let safety = answer.safety;
-    let mut pipeline = Pipeline::open(grid.clone(), limits, SessionId::default(), caller, answer);
+    let mut pipeline = Pipeline::open(service, SessionId::default(), caller, answer);
 
     loop {
         let left = budget.left(grid.mono_us());

@@ -124,7 +124,7 @@ impl Service {
         };
         Ok(Session {
             id,
-            pipeline: Pipeline::open(grid.clone(), limits, id, &caller, EncodedReplies::default()),
+            pipeline: Pipeline::open(self, id, &caller, EncodedReplies::default()),
             grid,
             frames: Some(frames),
             welcome: Some(welcome),

@@ -200,6 +200,7 @@ fn requests() -> Vec<(Effect, &'static str, Value)> {
         (Refused, "CancelQuery", json!({ "query": "00000000000000ff" })),
         (Free, "Status", none()),
         (Free, "GetRates", none()),
+        (Free, "ListSlowWrites", none()),
         (Refused, "DrainNode", json!({ "node": "nobody" })),
         (Refused, "ForgetNode", json!({ "node": "nobody" })),
         (Free, "ResetLost", none()),

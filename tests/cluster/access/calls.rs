@@ -89,6 +89,7 @@ fn samples() -> Vec<(&'static str, Value, &'static str)> {
         ("CancelQuery", json!({ "query": "00000000000000ff" }), "users"),
         ("Status", none(), "monitor operator"),
         ("GetRates", none(), "monitor operator"),
+        ("ListSlowWrites", none(), "monitor operator"),
         ("DrainNode", json!({ "node": "nobody" }), "operator"),
         ("ForgetNode", json!({ "node": "nobody" }), "operator"),
         ("ResetLost", none(), "operator"),

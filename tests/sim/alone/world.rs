@@ -332,7 +332,7 @@ impl<'p> World<'p> {
                     self.oracle.entry(&entry)?;
                     self.history.insert(entry.position, follower::matching(&self.oracle, &self.view));
                 }
-                Effect::Reply { reply_to, answer } => {
+                Effect::Reply { reply_to, answer, .. } => {
                     if !self.dice.percent(10) {
                         let delay = self.dice.between(50, 3_000);
                         self.after(delay, Happening::Answer(reply_to, Box::new(answer)));

@@ -18,6 +18,7 @@
 
 use std::sync::Arc;
 
+use embergrid_api::report::slow_writes::WriteStage;
 use embergrid_base::{mutant::Mutant, row::schema_file::WhenFull};
 use embergrid_catalog::Configuration;
 use embergrid_types::{CatalogVersion, Epoch, Error, MapId, NodeId, Position, Seq, SessionId, Timestamp};
@@ -343,6 +344,15 @@ impl LogWriter<'_> {
         }
     }
 
+    /// Handles a receipt from this node's disk, which may allow entries to commit.
+    pub(crate) fn handle_written(&mut self, effects: &mut Vec<Effect>) {
+        let logged = self.state.persistence.logged(self.head.seq);
+        let count = logged.0.saturating_sub(self.state.committed().seq.0);
+        self.head.uncommitted.note_logged(count as usize, self.env.now.mono_us);
+
+        self.advance(effects);
+    }
+
     /// Commits every entry that all needed replicas have acknowledged.
     pub(crate) fn advance(&mut self, effects: &mut Vec<Effect>) {
         let Some(commit_point) = self.commit_point() else { return };
@@ -425,7 +435,8 @@ impl LogWriter<'_> {
         if concerns_outbox {
             self.maintenance.outbox.deliver_committed(entry, self.head.catalog, self.env, effects);
             let until_us = self.env.now.mono_us + on_commit.delivery_wait_us;
-            for reply in on_commit.replies {
+            for mut reply in on_commit.replies {
+                reply.enter(WriteStage::Delivery, self.env.now.mono_us);
                 self.maintenance.outbox.reply_after(seq, reply, until_us, effects);
             }
         } else {

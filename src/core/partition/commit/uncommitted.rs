@@ -8,6 +8,7 @@
 
 use std::collections::VecDeque;
 
+use embergrid_api::report::slow_writes::WriteStage;
 use embergrid_types::{MapId, Seq};
 use smallvec::SmallVec;
 
@@ -49,6 +50,8 @@ pub(crate) struct UncommittedEntries {
     entries: VecDeque<OnCommit>,
     /// The seqs of the indexed entries that change a key, in ascending order.
     by_key: IntMap<MapKeyHash, SmallVec<Seq, 2>>,
+    /// The number of entries at the front that [`note_logged`](Self::note_logged) has seen.
+    logged: usize,
 }
 
 impl UncommittedEntries {
@@ -75,7 +78,21 @@ impl UncommittedEntries {
         if !self.by_key.is_empty() {
             self.unindex(entry, hash);
         }
+        self.logged = self.logged.saturating_sub(1);
         self.entries.pop_front().unwrap_or_default()
+    }
+
+    /// Records in the timelines of the first `count` entries that this node's disk has them, so that they now
+    /// wait only for the backups.
+    pub(crate) fn note_logged(&mut self, count: usize, now_us: u64) {
+        while self.logged < count
+            && let Some(on_commit) = self.entries.get_mut(self.logged)
+        {
+            for reply in &mut on_commit.replies {
+                reply.enter(WriteStage::Replication, now_us);
+            }
+            self.logged += 1;
+        }
     }
 
     fn unindex(&mut self, entry: &Entry, hash: impl Fn(&[u8]) -> KeyHash) {

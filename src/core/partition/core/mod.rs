@@ -300,7 +300,7 @@ impl Core {
         let error = || not_primary(self.env.partition, &self.env.configuration);
         match input {
             Input::Request(request) => {
-                effects.push(Effect::Reply { reply_to: request.reply_to, answer: Err(error()) });
+                effects.push(Effect::refusal(request.reply_to, error()));
             }
             Input::Job(batch) => effects.push(Effect::WorkReply(batch.reply_to, Err(error()))),
             Input::Source(reply_to, _) => effects.push(Effect::WorkReply(*reply_to, Err(error()))),

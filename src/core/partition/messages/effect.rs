@@ -22,6 +22,7 @@ use crate::{
         replica::{entry::Entry, log::LogRange},
         request::{Outcome, ReplyTo, Request},
         scores::{canary::Served, decisions::Decided, requests::Ticket},
+        timeline::Timeline,
         view::{MapView, drift::NewLabel},
     },
     store::Record,
@@ -45,6 +46,8 @@ pub enum Effect {
         reply_to: ReplyTo,
         /// The answer.
         answer: Result<Outcome, Error>,
+        /// The time that the request has spent in each stage.
+        timeline: Timeline,
     },
     /// Send a reply to a source or a job.
     WorkReply(ReplyTo, Result<WorkReply, Error>),
@@ -123,6 +126,11 @@ pub enum Effect {
 }
 
 impl Effect {
+    /// Refuses a request that has not started on the write path.
+    pub(crate) fn refusal(reply_to: ReplyTo, error: Error) -> Self {
+        Effect::Reply { reply_to, answer: Err(error), timeline: Timeline::default() }
+    }
+
     /// Sends a message to another partition for the first time.
     pub(crate) fn exchange(to: PartitionId, message: Exchange) -> Self {
         Effect::Exchange { to, message, is_repeat: false }

@@ -4,11 +4,12 @@
 //! reply, to them or to a client, is sent before its entry has committed, because a failover could still undo
 //! that. Until then it is kept as a [`HeldReply`].
 
+use embergrid_api::report::slow_writes::WriteStage;
 use embergrid_types::Error;
 use serde::{Deserialize, Serialize};
 
 use super::{barrier::BarrierPosition, effect::Effect, rebuild::JournalReading, source_batch::BatchReply};
-use crate::partition::{replica::entry::Answer, request::ReplyTo};
+use crate::partition::{replica::entry::Answer, request::ReplyTo, timeline::Timeline};
 
 /// The reply to the batch of a source or a job. It is sent when the batch and all earlier entries are
 /// committed.
@@ -68,16 +69,29 @@ impl WorkReply {
 #[derive(Debug)]
 pub(crate) enum HeldReply {
     /// The answer to a client's request.
-    Client(ReplyTo, Answer),
+    Client(ReplyTo, Answer, Timeline),
     /// The reply to the batch of a source or a job.
     Work(ReplyTo, Box<Result<WorkReply, Error>>),
 }
 
 impl HeldReply {
+    /// The reply to a retry, which gets the answer of the first attempt and passes no stages of its own.
+    pub(crate) fn repeated(reply_to: ReplyTo, answer: Answer) -> Self {
+        HeldReply::Client(reply_to, answer, Timeline::default())
+    }
+
+    /// Records that a client's write now waits in `stage`.
+    #[inline]
+    pub(crate) fn enter(&mut self, stage: WriteStage, now_us: u64) {
+        if let Self::Client(_, _, timeline) = self {
+            timeline.enter(stage, now_us);
+        }
+    }
+
     pub(crate) fn send(self, effects: &mut Vec<Effect>) {
         effects.push(match self {
-            Self::Client(reply_to, answer) => {
-                Effect::Reply { reply_to, answer: answer.map_err(|error| *error) }
+            Self::Client(reply_to, answer, timeline) => {
+                Effect::Reply { reply_to, answer: answer.map_err(|error| *error), timeline }
             }
             Self::Work(reply_to, reply) => Effect::WorkReply(reply_to, *reply),
         });
@@ -86,7 +100,7 @@ impl HeldReply {
     /// The effect that sends `error` to the same address, instead of the reply.
     pub(crate) fn fail(self, error: Error) -> Effect {
         match self {
-            Self::Client(reply_to, _) => Effect::Reply { reply_to, answer: Err(error) },
+            Self::Client(reply_to, _, timeline) => Effect::Reply { reply_to, answer: Err(error), timeline },
             Self::Work(reply_to, _) => Effect::WorkReply(reply_to, Err(error)),
         }
     }

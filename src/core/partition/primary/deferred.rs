@@ -65,7 +65,7 @@ impl Primary<'_> {
                 self.primary.admission.enter(cost);
                 self.primary.deferred.inputs.push_back(Input::Request(request));
             }
-            Err(error) => effects.push(Effect::Reply { reply_to: request.reply_to, answer: Err(error) }),
+            Err(error) => effects.push(Effect::refusal(request.reply_to, error)),
         }
     }
 
@@ -96,7 +96,7 @@ impl Primary<'_> {
             let Input::Request(request) = input else { continue };
             self.primary.admission.leave(Cost::of(&request));
             let error = Error::deadline("the request's deadline passed while its partition was handed over");
-            effects.push(Effect::Reply { reply_to: request.reply_to, answer: Err(error) });
+            effects.push(Effect::refusal(request.reply_to, error));
         }
     }
 }

@@ -223,7 +223,7 @@ impl Primary<'_> {
         // A fast path for the disk's receipt, which follows every write. It may commit entries, and that
         // leaves nothing else to do.
         if matches!(input, Input::Written(_)) && self.is_serving() {
-            return self.log().advance(effects);
+            return self.log().handle_written(effects);
         }
 
         // A context read from another partition appends nothing, and the worker does not flush after it. So
@@ -281,7 +281,7 @@ impl Primary<'_> {
             Input::EvictAnswers if self.is_serving() => self.log().evict_idle(EvictionGoal::Answers, effects),
             Input::Tick if self.is_serving() => self.run_timers(effects),
             Input::Exchange(from, message) => self.handle_exchange(from, message, effects),
-            Input::Written(_) => self.log().advance(effects),
+            Input::Written(_) => self.log().handle_written(effects),
             Input::LogRead { learner, entries } => self.replication().handle_read(learner, &entries),
             Input::View(_) => self.cut_over(effects),
             Input::Lease { .. } => self.lease().renew(),

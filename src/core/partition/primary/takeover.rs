@@ -149,6 +149,6 @@ fn forward_or_refuse(request: Box<Request>, successor: Option<NodeId>, not_prima
             Effect::Forward { to, request: Box::new(Request { id: None, ..*request }) }
         }
         Some(to) => Effect::Forward { to, request },
-        None => Effect::Reply { reply_to: request.reply_to, answer: Err(not_primary.clone()) },
+        None => Effect::refusal(request.reply_to, not_primary.clone()),
     }
 }

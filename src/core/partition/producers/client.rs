@@ -74,7 +74,7 @@ impl WritePath<'_> {
         // The request keeps its ranks if this replica does not serve, because it is sent again in a moment.
         let is_resent = matches!(error.class, Class::NotPrimary | Class::Unavailable);
         skip_ranks(&mut request.ranks, |_| is_resent, self.log.env, effects);
-        effects.push(Effect::Reply { reply_to: request.reply_to, answer: Err(error) });
+        effects.push(Effect::refusal(request.reply_to, error));
     }
 
     /// Finds the first attempt of a retry. Returns `None` if the request is new.
@@ -138,12 +138,12 @@ impl WritePath<'_> {
                     && request.is_keyed()
                 {
                     let error = Error::overloaded("too many repeats of the write wait for its first attempt");
-                    effects.push(Effect::Reply { reply_to, answer: Err(error.hint("retry after a pause")) });
+                    effects.push(Effect::refusal(reply_to, error.hint("retry after a pause")));
                 }
             }
             FirstAttempt::Appended(seq) => self.reply_when_committed(seq, request.reply_to),
             FirstAttempt::Answered(answer) => {
-                self.reply_when_delivered(request, HeldReply::Client(request.reply_to, answer), effects);
+                self.reply_when_delivered(request, HeldReply::repeated(request.reply_to, answer), effects);
             }
         }
     }
@@ -154,7 +154,7 @@ impl WritePath<'_> {
         let enricher = self.view.maps.get(&request.map).and_then(|map| map.enricher.as_ref());
         let Some(enricher) = enricher else { return reply.send(effects) };
         let version = match &reply {
-            HeldReply::Client(_, Ok(outcome)) => outcome.version,
+            HeldReply::Client(_, Ok(outcome), _) => outcome.version,
             _ => None,
         };
         let Some(version) = version else { return reply.send(effects) };
@@ -169,7 +169,7 @@ impl WritePath<'_> {
         let log = &mut self.log;
         let entry = log.state.tail.at(seq);
         let Some(answered) = entry.and_then(|entry| entry.answered.as_ref()) else { return };
-        let reply = HeldReply::Client(reply_to, answered.answer.clone());
+        let reply = HeldReply::repeated(reply_to, answered.answer.clone());
 
         // The tail begins directly after the last committed entry.
         let is_uncommitted = match usize::try_from(seq.0 - log.state.committed().seq.0 - 1) {

@@ -19,7 +19,8 @@ use crate::{
     job::score::Scoring,
     partition::{
         Body, Change, Core, Decided, Effect, Entry, Exchange, Frame, Input, JobBatch, JobWork, Limits,
-        MapView, Op, Outcome, Part, PutMode, ReplyTo, Request, Setup, Ticket, Timing, Ttl, View, WorkReply,
+        MapView, Op, Outcome, Part, PutMode, ReplyTo, Request, Setup, Ticket, Timeline, Timing, Ttl, View,
+        WorkReply,
     },
     store::Record,
 };
@@ -35,6 +36,8 @@ pub(crate) struct Bench {
     /// Whether the node knows cluster time.
     pub(crate) knows_time: bool,
     pub(crate) catalog: Catalog,
+    /// The timeline of each reply so far.
+    pub(crate) timelines: Vec<Timeline>,
     effects: Vec<Effect>,
     tickets: Vec<Ticket>,
 }
@@ -71,6 +74,7 @@ impl Bench {
             now_us: 0,
             knows_time: true,
             catalog: Catalog::default(),
+            timelines: Vec::new(),
             effects: Vec::new(),
             tickets: Vec::new(),
         };
@@ -150,6 +154,10 @@ impl Bench {
         self.core.handle(now, input, &mut self.effects);
         self.tickets.extend(self.effects.iter().filter_map(|effect| match effect {
             Effect::Score(task) => Some(task.ticket),
+            _ => None,
+        }));
+        self.timelines.extend(self.effects.iter().filter_map(|effect| match effect {
+            Effect::Reply { timeline, .. } => Some(*timeline),
             _ => None,
         }));
         self.effects.drain(..).map(|effect| line(&effect)).collect()
@@ -330,7 +338,7 @@ pub(crate) fn line(effect: &Effect) -> String {
             let key = Key::from_packed(task.key.packed()).unwrap();
             format!("score {} {}@{} {key}", task.ticket.nonce, task.binding.name, task.binding.model.version)
         }
-        Effect::Reply { reply_to, answer } => format!("reply {} {}", reply_to.tag, answer_line(answer)),
+        Effect::Reply { reply_to, answer, .. } => format!("reply {} {}", reply_to.tag, answer_line(answer)),
         Effect::WorkReply(reply_to, Ok(reply)) => format!("reply {} {}", reply_to.tag, work_line(reply)),
         Effect::WorkReply(reply_to, Err(error)) => {
             format!("reply {} {}", reply_to.tag, answer_line(&Err(error.clone())))

@@ -19,5 +19,6 @@ mod retries;
 pub(crate) mod rolling;
 mod scores;
 mod time;
+mod timelines;
 mod verification;
 mod writes;

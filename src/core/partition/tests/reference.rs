@@ -126,7 +126,7 @@ impl Reference {
                     let amount = RowRef::new(&schema, &task.row).unwrap().f64(0).unwrap();
                     self.asked.insert(task.ticket.nonce, amount);
                 }
-                Effect::Reply { reply_to, answer } => {
+                Effect::Reply { reply_to, answer, .. } => {
                     let number = reply_to.tag as usize;
                     match &self.requests[number].1 {
                         Some(first) => assert_eq!(first, answer, "another answer to request {number}"),

@@ -18,6 +18,8 @@
 //!
 //! The numbered rules are those of `docs/internals/protocol.md`.
 
+use embergrid_api::report::slow_writes::WriteStage;
+
 use self::{
     append::Completion,
     operation::{Operation, Write},
@@ -119,6 +121,23 @@ pub(crate) struct WritePath<'a> {
 }
 
 impl Stage {
+    /// The stage under which users see the time that an operation is parked here.
+    fn reported_as(&self) -> WriteStage {
+        match self {
+            Stage::Lock => WriteStage::Lock,
+            Stage::Process(_) => WriteStage::Processor,
+            Stage::Context(..) => WriteStage::Context,
+            Stage::Score(_) => WriteStage::Score,
+            Stage::Order(_) => WriteStage::Order,
+            // No operation is parked in these.
+            Stage::Resolve
+            | Stage::Prepare(_)
+            | Stage::Compute(_)
+            | Stage::Assemble(_)
+            | Stage::Append(_) => WriteStage::Queue,
+        }
+    }
+
     /// The row, in the stages that have one.
     fn write(&self) -> Option<&Write> {
         match self {

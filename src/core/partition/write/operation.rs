@@ -28,6 +28,7 @@ use crate::{
         messages::invocation::ProcessorOutput,
         request::{Op, OpId, ReplyTo, Request},
         scores::{canary::Assignment, kept::KeptScores, overwrite::Overwrite, requests::ScoreSet},
+        timeline::Timeline,
         view::{MapView, View},
     },
     store::{KeyHash, Record},
@@ -57,6 +58,8 @@ pub(crate) struct Operation {
     pub(super) score_from_us: u64,
     /// The output of its processor, once that has run.
     pub(crate) output: Option<Box<ProcessorOutput>>,
+    /// The time that it has waited in each stage.
+    pub(super) timeline: Timeline,
 }
 
 impl Operation {
@@ -79,6 +82,7 @@ impl Operation {
             retries: Vec::new(),
             score_from_us: now_us,
             output: None,
+            timeline: Timeline::default(),
         }
     }
 

@@ -162,6 +162,7 @@ impl WritePath<'_> {
     pub(super) fn park(&mut self, mut op: Operation, mut stage: Stage, until_us: Option<u64>) {
         let id = self.table.id_for(&op);
         self.hold_key(&op, id, &stage);
+        op.timeline.enter(stage.reported_as(), self.log.env.now.mono_us);
 
         let is_first_wait = op.id.is_none();
         op.id = Some(id);

@@ -9,6 +9,9 @@
 //! 4. The buffered output is flushed: messages for other nodes, replies, and events for subscribers.
 //!
 //! So the cost of a model run, a log write or a packet is shared by all requests of a tick.
+//!
+//! The clock is read at the start of a tick, and again after each inline batch and each write of the log. So
+//! the timelines of writes attribute that time to the model or the disk, without a reading for each write.
 
 mod invocations;
 mod request_queue;
@@ -16,6 +19,7 @@ mod scores;
 
 use std::sync::{Arc, Weak, atomic::Ordering};
 
+use embergrid_api::report::slow_writes::WriteStage;
 use embergrid_core::{
     backup::Pass,
     fan_in,
@@ -125,7 +129,7 @@ impl Owner for Driver {
 impl Driver {
     /// Runs one tick.
     fn handle_all(&mut self, shared: &Arc<Shared>, messages: &mut Vec<Message>) {
-        let now = shared.now();
+        let mut now = shared.now();
         self.invocations.begin_tick();
 
         if let Some(status) = shared.status.get(self.number) {
@@ -149,16 +153,19 @@ impl Driver {
         // from one of them (their *context*) are scored in this tick.
         self.worker.exchange(now, &mut self.effects);
         self.perform_all(shared, now);
-        self.run_batches(shared, now);
+        self.run_batches(shared, &mut now);
 
         // Logging may tell the worker that entries are on disk, after which it may have more to do.
-        while self
-            .journal
-            .as_mut()
-            .is_some_and(|journal| journal.commit(now, &mut self.worker, &mut self.effects))
-        {
+        while let Some(journal) = &mut self.journal {
+            let read_clock = || {
+                now = shared.now();
+                now
+            };
+            if !journal.commit(read_clock, &mut self.worker, &mut self.effects) {
+                break;
+            }
             self.perform_all(shared, now);
-            self.run_batches(shared, now);
+            self.run_batches(shared, &mut now);
         }
 
         self.wake_disk_threads(shared);
@@ -258,11 +265,12 @@ impl Driver {
 
     fn perform(&mut self, shared: &Arc<Shared>, now: Now, effect: Effect) {
         match effect {
-            Effect::Reply { reply_to, mut answer } => {
+            Effect::Reply { reply_to, mut answer, mut timeline } => {
                 if let Err(error) = &mut answer {
                     name_largest_owners(shared, error);
                 }
-                self.deliveries.push(&shared.connections, reply_to, answer)
+                timeline.enter(WriteStage::Reply, now.mono_us);
+                self.deliveries.push(&shared.connections, reply_to, answer, timeline)
             }
             Effect::WorkReply(reply_to, mut reply) => {
                 if let Err(error) = &mut reply {

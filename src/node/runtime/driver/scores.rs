@@ -135,8 +135,9 @@ impl Driver {
         awaited.map(|queue| queue.model.cost_us(queue.requests.len())).sum()
     }
 
-    /// Begins batches until no queue is ready: a score can unblock the next write to the same key.
-    pub(super) fn run_batches(&mut self, shared: &Arc<Shared>, now: Now) {
+    /// Begins batches until no queue is ready: a score can unblock the next write to the same key. `now`
+    /// advances by the time of those that run inline.
+    pub(super) fn run_batches(&mut self, shared: &Arc<Shared>, now: &mut Now) {
         while let Some(at) = self.ready_queue(shared) {
             let (batch, since_us) = self.take_batch(shared, at);
             let expected_us = self.score_queues[at].expected_us(batch.rows());
@@ -147,11 +148,13 @@ impl Driver {
             if batch.rows() > 0 && may_take_long {
                 self.run_on_pool(shared, at, batch, (since_us, expected_us));
             } else {
-                self.hand_back(shared, now, shared.run_batch(batch, since_us));
+                let scores = shared.run_batch(batch, since_us);
+                *now = shared.now();
+                self.hand_back(shared, *now, scores);
             }
 
             if !self.unscorable.is_empty() {
-                self.perform_all(shared, now);
+                self.perform_all(shared, *now);
             }
         }
 

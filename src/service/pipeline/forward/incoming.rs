@@ -18,6 +18,7 @@ use crate::{
         local::LocalExecutor,
         operation::{BatchEnv, Decoded, Operation},
     },
+    write_tracing::WriteTracer,
 };
 
 /// The protobuf field number of the operations in a frame.
@@ -27,6 +28,7 @@ const OPS: u32 = 3;
 pub(super) async fn execute(
     grid: Grid,
     throttle: &Arc<Throttle>,
+    tracer: Arc<WriteTracer>,
     mut batch: ForwardedBatch,
 ) -> Result<ForwardedReplies> {
     // A node that is shutting down waits for this guard before it says goodbye to its peers.
@@ -38,7 +40,7 @@ pub(super) async fn execute(
     let permit = admit(&grid, throttle, &mut batch).await;
 
     let mut replies = EncodedReplies::with_rows(batch.needs_rows);
-    let mut executor = LocalExecutor::open(grid.clone(), batch.tenant);
+    let mut executor = LocalExecutor::open(grid.clone(), tracer, batch.tenant);
     executor.answer_memory =
         Some(grid.budget().reservation(MemoryOwner::Requests, batch.tenant).with_allowance(FREE_BYTES));
     let maps = push_all(&grid, &mut executor, batch, &mut replies)?;

@@ -24,7 +24,7 @@ use serde::{Deserialize, Serialize};
 
 pub(super) use self::outgoing::Forwarder;
 use super::idempotency::KeyedWrite;
-use crate::flow_control::throttle::Throttle;
+use crate::{flow_control::throttle::Throttle, write_tracing::WriteTracer};
 
 /// The maximum size of the operations in one batch. A single operation may exceed it.
 const BATCH_BYTES: usize = 256 << 10;
@@ -108,12 +108,14 @@ struct ForwardedReplies {
 }
 
 /// Registers the handler for batches from other nodes.
-pub(crate) fn serve(grid: &Grid, net: &Net, throttle: &Arc<Throttle>) {
+pub(crate) fn serve(grid: &Grid, net: &Net, throttle: &Arc<Throttle>, tracer: &Arc<WriteTracer>) {
     let grid = grid.downgrade();
     let throttle = throttle.clone();
+    let tracer = tracer.clone();
     net.answer(move |_, batch: ForwardedBatch| {
         let grid = grid.upgrade();
         let throttle = throttle.clone();
-        async move { incoming::execute(grid?, &throttle, batch).await }
+        let tracer = tracer.clone();
+        async move { incoming::execute(grid?, &throttle, tracer, batch).await }
     });
 }

@@ -275,7 +275,7 @@ impl Process {
         self.workers[worker].exchange(now, &mut self.effects);
         self.perform(tick);
         while let Some(disk) = &mut self.disk
-            && disk.journals[worker].commit(now, &mut self.workers[worker], &mut self.effects)
+            && disk.journals[worker].commit(|| now, &mut self.workers[worker], &mut self.effects)
         {
             self.perform(tick);
         }
@@ -350,7 +350,7 @@ impl Process {
                 _ => matches!(effect, Effect::Incident(_, Incident::LateDelivery)),
             };
             match effect {
-                Effect::Reply { reply_to, answer } => {
+                Effect::Reply { reply_to, answer, .. } => {
                     out.push(Out::Reply {
                         reply_to,
                         answer,

@@ -15,7 +15,8 @@ impl Trace {
     pub(crate) fn worker_effect(&mut self, effect: &Effect) {
         self.add_kind(effect);
         match effect {
-            Effect::Reply { reply_to, answer } => {
+            // The timeline is only a measurement, on which no decision depends.
+            Effect::Reply { reply_to, answer, timeline: _ } => {
                 self.add(reply_to);
                 self.add_encoded(answer);
             }

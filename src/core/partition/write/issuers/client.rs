@@ -8,6 +8,7 @@
 //! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
 //! the simulator can switch on.
 
+use embergrid_api::report::slow_writes::WriteStage;
 use embergrid_base::mutant::Mutant;
 use embergrid_types::Error;
 use smallvec::SmallVec;
@@ -36,7 +37,7 @@ impl WritePath<'_> {
         self.log.state.sessions.release(id);
         for reply_to in op.retries.drain(..) {
             let error = Error::unavailable("an earlier attempt of the write was refused").hint("retry");
-            effects.push(Effect::Reply { reply_to, answer: Err(error) });
+            effects.push(Effect::refusal(reply_to, error));
         }
     }
 
@@ -79,18 +80,25 @@ impl WritePath<'_> {
             }
         };
 
+        // An entry waits for this node's disk, and then for the backups that have not acknowledged it by
+        // then.
+        let is_appended = answered.is_some() || !changes.is_empty();
+        let is_logged = is_appended && self.log.state.persistence.is_logging();
+        let stage = if is_logged { WriteStage::Disk } else { WriteStage::Replication };
+        op.timeline.enter(stage, self.log.env.now.mono_us);
+
         let mut replies: SmallVec<HeldReply, 1> = SmallVec::new();
         for &retry in &op.retries {
-            replies.push(HeldReply::Client(retry, answer.clone()));
+            replies.push(HeldReply::repeated(retry, answer.clone()));
         }
-        replies.push(HeldReply::Client(reply_to, answer));
-        if Mutant::RefusesAtOnce.is_on() && matches!(replies[0], HeldReply::Client(_, Err(_))) {
+        replies.push(HeldReply::Client(reply_to, answer, op.timeline));
+        if Mutant::RefusesAtOnce.is_on() && matches!(replies[0], HeldReply::Client(_, Err(_), _)) {
             for reply in replies.drain(..) {
                 reply.send(effects);
             }
         }
 
-        if answered.is_none() && changes.is_empty() {
+        if !is_appended {
             // There is nothing to append. But the answer may rest on uncommitted entries: a conflict, for
             // example, must not reveal a write that a failover could still drop (rule 7).
             for reply in replies {

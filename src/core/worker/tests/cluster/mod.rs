@@ -160,7 +160,7 @@ impl Cluster {
                 Effect::WorkReply(reply_to, reply) => {
                     self.work_replies.push(line(&partition::Effect::WorkReply(reply_to, reply)))
                 }
-                Effect::Reply { reply_to, answer } => self.replies.push((reply_to, answer)),
+                Effect::Reply { reply_to, answer, .. } => self.replies.push((reply_to, answer)),
                 Effect::Score(_, task) => self.scores.push((by, task)),
                 Effect::Explain(..) => panic!("no binding has reasons"),
                 Effect::Invoke(..) => panic!("there is no processor"),
@@ -299,7 +299,9 @@ impl Cluster {
     pub(crate) fn replied(&mut self) -> Vec<String> {
         let replies = self.replies.drain(..);
         replies
-            .map(|(reply_to, answer)| line(&partition::Effect::Reply { reply_to, answer }))
+            .map(|(reply_to, answer)| {
+                line(&partition::Effect::Reply { reply_to, answer, timeline: Default::default() })
+            })
             .chain(self.work_replies.drain(..))
             .collect()
     }

@@ -10,12 +10,14 @@ import { Backups } from "./backups.js";
 import { Connectors } from "./connectors.js";
 import { Jobs } from "./jobs.js";
 import { Nodes } from "./nodes.js";
+import { SlowWrites } from "./slow_writes.js";
 import { Users } from "./users.js";
 
 const TABS = [
   { name: "connectors", title: "Connectors", view: Connectors, command: () => cli("connector list") },
   { name: "jobs", title: "Jobs", view: Jobs, command: () => cli("job list") },
   { name: "nodes", title: "Nodes", view: Nodes, grant: "monitor", command: () => cli("cluster status") },
+  { name: "slow-writes", title: "Slow writes", view: SlowWrites, grant: "monitor", command: () => cli("cluster slow-writes") },
   { name: "backups", title: "Backups", view: Backups, grant: "monitor", command: () => cli("get", ["backup"]) },
   { name: "users", title: "Users", view: Users, grant: "operate", command: () => cli("user list") },
   { name: "audit", title: "Audit log", view: Audit, grant: "operate", command: (hasUsers) => curl("cluster/audit", hasUsers) },
