@@ -64,6 +64,9 @@ async fn serve(env: &CommandEnv, mut settings: Settings) -> Result {
     if let Some(file) = settings.audit_file.take() {
         server = server.audited_in(file);
     }
+    if let Some(export) = settings.trace_export.take() {
+        server = server.exporting_traces(export);
+    }
 
     // Every connection needs a file descriptor, so the limit of open files caps their number.
     let open_files = runtime::raise_open_files();

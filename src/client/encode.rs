@@ -202,6 +202,7 @@ mod tests {
                     deadline_ms: 0,
                     idempotency_key: None,
                     occurrence: 0,
+                    traceparent: None,
                     verb: Some(verb.clone()),
                 };
                 let mut ops = Packed::default();

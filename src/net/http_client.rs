@@ -1,5 +1,5 @@
-//! A small HTTP client, for OpenID Connect providers, and for the schema registry and the token endpoint of
-//! Kafka.
+//! A small HTTP client, for OpenID Connect providers, collectors of traces, and the schema registry and the
+//! token endpoint of Kafka.
 //!
 //! A request with `https` goes through the proxy in `HTTPS_PROXY` or `ALL_PROXY`, unless `NO_PROXY` lists its
 //! host. The proxy only opens a tunnel, so it cannot read the request. Requests with `http` never use a
@@ -11,7 +11,10 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use embergrid_types::{Error, Result};
 use http_body_util::{BodyExt, Full, Limited};
-use hyper::{Method, Request, StatusCode, Uri, header};
+use hyper::{
+    Method, Request, StatusCode, Uri,
+    header::{HeaderMap, HeaderName, HeaderValue},
+};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::{
     client::{
@@ -40,7 +43,8 @@ pub struct Http {
     /// The TLS settings, for the connections through a proxy.
     tls: ClientConfig,
     proxies: Matcher,
-    authorization: Option<String>,
+    /// The headers of every request.
+    headers: HeaderMap,
 }
 
 /// The content of a POST.
@@ -74,20 +78,65 @@ impl Http {
             .with_root_certificates(roots)
             .with_no_client_auth();
 
-        Ok(Http {
+        let mut http = Http {
             client: Client::builder(TokioExecutor::new()).build(connector(&tls)),
             tls,
             proxies: Matcher::from_env(),
-            authorization: login.map(|(user, password)| basic(user, password)),
-        })
+            headers: HeaderMap::new(),
+        };
+
+        // The firewalls in front of some providers refuse a request without a user agent.
+        http.set_header("user-agent", concat!("embergrid/", env!("CARGO_PKG_VERSION")))?;
+        if let Some((user, password)) = login {
+            http.set_header("authorization", &basic(user, password))?;
+        }
+        Ok(http)
+    }
+
+    /// Sets a header of all later requests. The error does not quote the value, which may be a secret.
+    pub fn set_header(&mut self, name: &str, value: &str) -> Result<()> {
+        insert_header(&mut self.headers, name, value)
     }
 
     /// Sends a GET, or with a form a POST. Returns the status, and the body as JSON: null if it is not.
     pub async fn request(&self, url: &str, form: Option<Form>) -> Result<(StatusCode, serde_json::Value)> {
+        let mut headers = self.headers.clone();
+        let mut method = Method::GET;
+        let mut content = Bytes::new();
+        if let Some(Form { body, login }) = form {
+            method = Method::POST;
+            content = body.into();
+            insert_header(&mut headers, "content-type", "application/x-www-form-urlencoded")?;
+            if let Some((user, password)) = login {
+                insert_header(&mut headers, "authorization", &basic(&user, &password))?;
+            }
+        }
+
+        let (status, body) = self.send(method, url, headers, content).await?;
+        Ok((status, serde_json::from_slice(&body).unwrap_or_default()))
+    }
+
+    /// Sends a POST. Returns the status and the body of the response.
+    pub async fn post(&self, url: &str, content: Bytes) -> Result<(StatusCode, Bytes)> {
+        self.send(Method::POST, url, self.headers.clone(), content).await
+    }
+
+    async fn send(
+        &self,
+        method: Method,
+        url: &str,
+        headers: HeaderMap,
+        content: Bytes,
+    ) -> Result<(StatusCode, Bytes)> {
         let uri: Uri = url.parse().map_err(|error| Error::unavailable(format!("{error}")))?;
         let proxy = if uri.scheme_str() == Some("https") { self.proxies.intercept(&uri) } else { None };
 
-        let answer = tokio::time::timeout(TIMEOUT, self.exchange(uri, form, proxy.as_ref())).await;
+        let mut request = Request::new(Full::new(content));
+        *request.method_mut() = method;
+        *request.uri_mut() = uri;
+        *request.headers_mut() = headers;
+
+        let answer = tokio::time::timeout(TIMEOUT, self.exchange(request, proxy.as_ref())).await;
         answer.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(|error| {
             // Report the innermost cause, such as a refused connection.
             let mut cause: &dyn std::error::Error = &*error;
@@ -104,37 +153,16 @@ impl Http {
 
     async fn exchange(
         &self,
-        uri: Uri,
-        form: Option<Form>,
+        request: Request<Full<Bytes>>,
         proxy: Option<&Intercept>,
-    ) -> std::result::Result<(StatusCode, serde_json::Value), AnyError> {
-        // The firewalls in front of some providers refuse a request without a user agent.
-        let mut request = Request::builder()
-            .uri(uri)
-            .header(header::USER_AGENT, concat!("embergrid/", env!("CARGO_PKG_VERSION")));
-        let mut authorization = self.authorization.clone();
-        let mut content = String::new();
-        if let Some(Form { body, login }) = form {
-            request = request
-                .method(Method::POST)
-                .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
-            content = body;
-            if let Some((user, password)) = login {
-                authorization = Some(basic(&user, &password));
-            }
-        }
-        if let Some(authorization) = authorization {
-            request = request.header(header::AUTHORIZATION, authorization);
-        }
-        let request = request.body(Full::from(content))?;
-
+    ) -> std::result::Result<(StatusCode, Bytes), AnyError> {
         let response = match proxy {
             Some(proxy) => self.client_through(proxy).request(request),
             None => self.client.request(request),
         };
         let (head, body) = response.await?.into_parts();
         let body = Limited::new(body, MAX_BODY_BYTES).collect().await?.to_bytes();
-        Ok((head.status, serde_json::from_slice(&body).unwrap_or_default()))
+        Ok((head.status, body))
     }
 
     /// A client for one request, which has the proxy open a tunnel by `CONNECT`, and speaks TLS inside it.
@@ -150,6 +178,14 @@ impl Http {
 /// Connects directly, with TLS if the URL has `https`.
 fn connector(tls: &ClientConfig) -> Connector {
     HttpsConnectorBuilder::new().with_tls_config(tls.clone()).https_or_http().enable_http1().build()
+}
+
+fn insert_header(headers: &mut HeaderMap, name: &str, value: &str) -> Result<()> {
+    let (Ok(parsed), Ok(value)) = (HeaderName::try_from(name), HeaderValue::try_from(value)) else {
+        return Err(Error::invalid(format!("the HTTP header `{name}` has an invalid name or value")));
+    };
+    headers.insert(parsed, value);
+    Ok(())
 }
 
 /// The value of the header `authorization` for basic authentication.

@@ -12,10 +12,10 @@ use std::{
 
 use axum::{
     extract::{Request, State},
-    http::{HeaderMap, header::AUTHORIZATION, request::Parts},
+    http::{HeaderMap, HeaderName, header::AUTHORIZATION, request::Parts},
     response::Response,
 };
-use embergrid_client::wire::DESCRIPTORS;
+use embergrid_client::wire::{DESCRIPTORS, TraceParent};
 use embergrid_node::budget::{Reservation, Tenant};
 use embergrid_service::{Caller, Service};
 use embergrid_types::{AccessToken, Class, Error, Result};
@@ -23,6 +23,8 @@ use prost::Message;
 use prost_types::FileDescriptorSet;
 
 use super::{connections::Connection, http};
+
+const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 
 /// The names of all gRPC methods, as `Admin/Call`.
 static METHODS: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
@@ -58,7 +60,7 @@ impl Authenticator {
         if let Some(memory) = request.extensions.get::<Arc<Reservation>>() {
             memory.assign(caller.tenant());
         }
-        Ok(caller)
+        Ok(caller.with_trace(traceparent(&request.headers)))
     }
 
     /// Refuses a request without TLS where that is required, and returns the client's address.
@@ -116,6 +118,15 @@ fn check_private(connection: Option<&Connection>) -> Result<()> {
             ))
         }
         _ => Ok(()),
+    }
+}
+
+/// The trace context of a request. As the standard requires, an invalid or repeated header is ignored.
+fn traceparent(headers: &HeaderMap) -> Option<TraceParent> {
+    let mut values = headers.get_all(TRACEPARENT).iter();
+    match (values.next(), values.next()) {
+        (Some(value), None) => TraceParent::parse(value.as_bytes()),
+        _ => None,
     }
 }
 

@@ -32,7 +32,7 @@ use std::{future::Future, io::ErrorKind, net::SocketAddr, path::PathBuf, sync::A
 
 use axum::{Router, middleware::map_request_with_state};
 use embergrid_node::runtime::{Grid, Lanes};
-use embergrid_service::{Limits, Options, Service, connectors::ConnectorHost};
+use embergrid_service::{Limits, Options, Service, TraceExport, connectors::ConnectorHost};
 use embergrid_types::{Error, Result};
 use futures_util::{FutureExt, future::BoxFuture};
 pub use tls::TlsOptions;
@@ -67,6 +67,7 @@ pub struct Server {
     audit_file: Option<PathBuf>,
     tls: TlsOptions,
     connectors: Option<Arc<dyn ConnectorHost>>,
+    trace_export: Option<TraceExport>,
 }
 
 impl Server {
@@ -84,6 +85,7 @@ impl Server {
             audit_file: None,
             tls: TlsOptions::default(),
             connectors: None,
+            trace_export: None,
         })
     }
 
@@ -91,6 +93,12 @@ impl Server {
     #[must_use]
     pub fn called(self, hosts: Vec<String>) -> Self {
         Server { hosts, ..self }
+    }
+
+    /// Exports the spans of sampled writes to an OpenTelemetry collector.
+    #[must_use]
+    pub fn exporting_traces(self, export: TraceExport) -> Self {
+        Server { trace_export: Some(export), ..self }
     }
 
     /// Writes the audit log to this file.
@@ -154,6 +162,7 @@ impl Server {
             audit_file: self.audit_file.clone(),
             has_operators_certificate,
             connectors: self.connectors.clone(),
+            trace_export: self.trace_export.clone(),
         };
         let (service, mut background) = Service::start(grid.clone(), options)?;
         let authenticator = Authenticator { service: service.clone(), requires_tls: self.tls.is_required };

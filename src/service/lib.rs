@@ -23,7 +23,7 @@
 //! | `admin` | resources, jobs, status, backups, connectors | [`Service::call`], [`backup`], [`connectors`] |
 //! | `peers` | calls to other nodes on behalf of a client | [`gather`] |
 //! | `flow_control` | limits, throttling and fair use of threads | [`Limits`], [`offload`] |
-//! | `write_tracing` | the time that writes spend in each stage | [`Limits::slow_write_ms`] |
+//! | `write_tracing` | the stages of writes: metrics, slow write log, spans | [`TraceExport`] |
 //! | `encoding` | rows and requests as protobuf and JSON | [`rows`], [`row_json`], [`bounded_json`] |
 //!
 //! # Errors
@@ -69,4 +69,5 @@ pub use self::{
     session::{Frames, Reserver, Session},
     start::{Background, Options},
     stream::subscription::Subscribe,
+    write_tracing::TraceExport,
 };

@@ -27,7 +27,7 @@ use crate::{
     pipeline,
     query::{self, KeyScans, Scans, sample, size},
     service::Service,
-    write_tracing::{self, WriteTracer},
+    write_tracing::{self, Exporter, TraceExport, WriteTracer},
 };
 
 /// The settings of a [`Service`].
@@ -42,11 +42,13 @@ pub struct Options {
     pub has_operators_certificate: bool,
     /// The node's connectors. Without them, an apply does not check connectors against their systems.
     pub connectors: Option<Arc<dyn ConnectorHost>>,
+    /// The destination of the spans of sampled writes. Without one, none are made.
+    pub trace_export: Option<TraceExport>,
 }
 
 /// The background tasks of a [`Service`]. They track users and rates, guard the rollouts of models (advancing
-/// them or rolling them back), sweep the logs of earlier revisions of bindings, abort abandoned restores, and
-/// write the audit log. Dropping this aborts them.
+/// them or rolling them back), sweep the logs of earlier revisions of bindings, abort abandoned restores,
+/// export spans, and write the audit log. Dropping this aborts them.
 pub struct Background {
     tasks: JoinSet<()>,
     shutdown: CancellationToken,
@@ -58,9 +60,10 @@ impl Service {
     /// it once per node, within a tokio runtime.
     ///
     /// # Errors
-    /// `invalid` if the audit log cannot be opened.
+    /// `invalid` if the audit log cannot be opened, or a header for the export of traces is malformed.
     pub fn start(grid: Grid, options: Options) -> Result<(Service, Background)> {
-        let Options { limits, audit_file, has_operators_certificate, connectors: host } = options;
+        let Options { limits, audit_file, has_operators_certificate, connectors: host, trace_export } =
+            options;
         let shutdown = CancellationToken::new();
         let audit = match &audit_file {
             Some(file) => Audit::open(file, &grid)?,
@@ -84,7 +87,14 @@ impl Service {
             host.start_backups(grid.clone(), BackupAudit(audit.clone()));
         }
 
-        let tracer = Arc::new(WriteTracer::new(&grid, limits.slow_write_ms));
+        let mut spans = None;
+        if let Some(options) = trace_export {
+            let (exporter, queue) = Exporter::new(&grid, options)?;
+            tasks.spawn(exporter.run());
+            spans = Some(queue);
+        }
+        let tracer = Arc::new(WriteTracer::new(&grid, limits.slow_write_ms, spans));
+
         let service = Service {
             grid,
             limits,
@@ -133,8 +143,8 @@ impl Background {
     pub async fn failed(&mut self) -> Error {
         self.tasks.join_next().await;
         Error::internal(
-            "the task that tracks users or rates, guards rollouts, sweeps revision logs or writes the \
-             audit log has ended",
+            "the task that tracks users or rates, guards rollouts, sweeps revision logs, exports spans \
+             or writes the audit log has ended",
         )
     }
 

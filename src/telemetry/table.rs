@@ -79,6 +79,8 @@ families! {
         "Time that writes of clients spent in a `stage`. A write counts only in the stages in which it waited.";
     slow_writes(): Counter = "embergrid_slow_writes_total",
         "Writes of clients that took `server.slow_write_ms` or longer.";
+    trace_spans(outcome): Counter = "embergrid_trace_spans_total",
+        "Spans of sampled writes, by `outcome`: `exported`, `dropped` by a full queue, or `failed` to export.";
 
     // Bindings (`bindings.rs`).
     scores(binding, model, version, outcome): Counter = "embergrid_scores_total",

@@ -61,6 +61,7 @@ pub(crate) fn put(map: u32, number: u64, value: Bytes) -> v1::Op {
         cluster: None,
         idempotency_key: None,
         occurrence: 0,
+        traceparent: None,
         number,
         map,
         key: Bytes::copy_from_slice(Key::from(number as i64 % 100).packed()),

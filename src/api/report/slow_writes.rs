@@ -35,6 +35,8 @@ pub struct SlowWrite {
     /// Its request id, as `SESSION-NUMBER`. Null unless it came from an SDK's session or had an idempotency
     /// key.
     pub request: Option<String>,
+    /// The id of its trace, if it had a `traceparent`.
+    pub trace: Option<String>,
     /// The time from its arrival to its reply.
     pub total_ms: f64,
     /// The stages in which it spent that time, in their order. Stages that took no time are left out.

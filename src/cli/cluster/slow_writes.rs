@@ -52,6 +52,7 @@ impl SlowWrites {
             "TOTAL",
             stages,
             "REQUEST",
+            "TRACE",
         ]);
 
         for write in writes.iter().cloned() {
@@ -66,6 +67,7 @@ impl SlowWrites {
                 latency(write.total_ms * 1e3),
                 self.describe(&write.stages),
                 write.request.unwrap_or_else(|| "-".to_owned()),
+                write.trace.unwrap_or_else(|| "-".to_owned()),
             ]);
         }
         table

@@ -30,7 +30,7 @@ pub struct Config {
     pub server: ServerSection,
     /// Sources and sinks.
     pub connectors: ConnectorsSection,
-    /// Logging to stderr.
+    /// Logging to stderr, and the export of traces.
     pub telemetry: TelemetrySection,
 }
 
@@ -274,7 +274,7 @@ pub enum LogFormat {
     Json,
 }
 
-/// The logging options.
+/// The options of logs and traces.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct TelemetrySection {
@@ -283,11 +283,14 @@ pub struct TelemetrySection {
     /// A level and `TARGET=LEVEL` pairs, separated by commas: `info`, `warn,embergrid=debug`. `openraft` is
     /// off unless named. `RUST_LOG` is not read.
     pub filter: String,
+    /// Base URL of an OpenTelemetry collector that accepts OTLP over HTTP, such as `http://localhost:4318`.
+    /// The node exports the spans of sampled writes there. By default it follows the `OTEL_*` variables.
+    pub otlp_endpoint: Option<String>,
 }
 
 impl Default for TelemetrySection {
     fn default() -> Self {
-        TelemetrySection { format: LogFormat::Text, filter: "info".to_owned() }
+        TelemetrySection { format: LogFormat::Text, filter: "info".to_owned(), otlp_endpoint: None }
     }
 }
 

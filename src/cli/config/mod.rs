@@ -7,6 +7,7 @@
 mod environment;
 mod file;
 mod flags;
+mod otlp;
 mod ranges;
 #[cfg(test)]
 mod reference;

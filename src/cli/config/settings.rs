@@ -15,14 +15,14 @@ use std::{
 use embergrid_catalog::Durability;
 use embergrid_node::runtime;
 use embergrid_server::TlsOptions;
-use embergrid_service::Limits;
+use embergrid_service::{Limits, TraceExport};
 use embergrid_types::{AccessToken, Error, Result, check_local_path, read_toml};
 use toml::Table;
 
 use super::{
     Config, Exposure, Flags, environment,
     file::{TelemetrySection, TlsMode, TlsSection},
-    ranges, safety, secret,
+    otlp, ranges, safety, secret,
 };
 
 /// The options of each component, and the listen address.
@@ -46,6 +46,8 @@ pub struct Settings {
     pub connectors: embergrid_connectors::Options,
     /// The logging options.
     pub telemetry: TelemetrySection,
+    /// The destination of spans; `None` disables their export.
+    pub trace_export: Option<TraceExport>,
 }
 
 impl Settings {
@@ -66,6 +68,7 @@ impl Settings {
         let secret = secret::read(&environment, secret::SECRET)?;
         let mut settings = Settings::compose(config, secret, secret::administrator(&environment)?)?;
         settings.node.previous_secret = secret::read(&environment, secret::PREVIOUS)?;
+        settings.trace_export = otlp::read(settings.telemetry.otlp_endpoint.as_deref(), &environment)?;
         Ok(settings)
     }
 
@@ -155,6 +158,7 @@ impl Settings {
                 data_dir: config.node.data_dir.clone(),
             },
             telemetry: config.telemetry.clone(),
+            trace_export: None,
             node,
             server,
             config,

@@ -10,6 +10,7 @@ mod op;
 mod parameters;
 mod raw;
 mod schema;
+mod traceparent;
 mod varint;
 
 /// The messages and services of `proto/embergrid/v1`, generated.
@@ -45,4 +46,5 @@ pub use parameters::{decode_parameters, encode_parameters};
 pub use raw::RawCodec;
 pub use schema::present_schema;
 pub(crate) use schema::{column, key_kind, schema_chain};
+pub use traceparent::TraceParent;
 pub use varint::short_key;

@@ -35,6 +35,8 @@ pub struct OpRef<'a> {
     pub idempotency_key: Option<&'a [u8]>,
     /// With that name: the number of earlier writes to the row in the caller's batch.
     pub occurrence: u32,
+    /// The trace that a write belongs to, not yet validated.
+    pub traceparent: Option<&'a [u8]>,
     /// A packed key.
     pub key: &'a [u8],
     /// The time for which the client waits for the reply; 0: no limit.
@@ -77,6 +79,7 @@ impl<'a> OpRef<'a> {
             cluster: None,
             idempotency_key: None,
             occurrence: 0,
+            traceparent: None,
             key,
             deadline_ms,
             verb,
@@ -122,6 +125,7 @@ impl<'a> OpRef<'a> {
                 17 => {
                     op.verb = Some(Verb::Locate(v1::LocateOp::decode(delimited(wire_type, tag, &mut rest)?)?))
                 }
+                18 => op.traceparent = Some(delimited(wire_type, tag, &mut rest)?),
                 _ => encoding::skip_field(wire_type, tag, &mut rest, context())?,
             }
         }
@@ -383,6 +387,7 @@ mod tests {
             cluster: op.cluster,
             idempotency_key: op.idempotency_key.map(Bytes::copy_from_slice),
             occurrence: op.occurrence,
+            traceparent: op.traceparent.map(Bytes::copy_from_slice),
             key: Bytes::copy_from_slice(op.key),
             deadline_ms: op.deadline_ms,
             verb: op.verb,
@@ -399,7 +404,9 @@ mod tests {
         ) {
             let cluster = (number % 2 == 0).then_some(number);
             let idempotency_key = (tag % 2 == 0).then(|| "order-1".into());
-            let op = v1::Op { tag, number, map, cluster, idempotency_key, occurrence, key: key.into(), deadline_ms, verb };
+            let traceparent = (map % 2 == 0).then(|| "00-1-2-01".into());
+            let key = key.into();
+            let op = v1::Op { tag, number, map, cluster, idempotency_key, occurrence, traceparent, key, deadline_ms, verb };
             let (read, generated) = both(&op.encode_to_vec());
             prop_assert_eq!(&read, &generated);
             prop_assert_eq!(read, Some(op));

@@ -32,6 +32,13 @@ impl Clock {
         boottime_us().saturating_sub(self.start_us)
     }
 
+    /// The start of this clock in microseconds since the Unix epoch, as the machine's wall clock has it now.
+    pub fn start_unix_us(&self) -> u64 {
+        let wall = clock_gettime(ClockId::Realtime);
+        let wall_us = u64::try_from(wall.tv_sec * 1_000_000 + wall.tv_nsec / 1_000).unwrap_or_default();
+        wall_us.saturating_sub(self.mono_us())
+    }
+
     /// Sleeps until [`Clock::mono_us`] reaches `due_us`.
     pub async fn sleep_until(&self, due_us: u64) {
         tokio::time::sleep(Duration::from_micros(due_us.saturating_sub(self.mono_us()))).await;

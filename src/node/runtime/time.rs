@@ -22,7 +22,7 @@ use embergrid_net::on_beat;
 use embergrid_types::{Error, NodeId, Now, Result, Timestamp, rough_duration};
 use tokio::sync::watch;
 
-use super::{grid::Grid, shared::Shared};
+use super::{clock::Clock, grid::Grid, shared::Shared};
 
 /// The interval at which partition time is compared with cluster time.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -85,6 +85,11 @@ impl Grid {
     /// The monotonic clock and cluster time, read together.
     pub fn now(&self) -> Now {
         self.inner.shared.now()
+    }
+
+    /// The clock that [`Grid::mono_us`] reads.
+    pub fn clock(&self) -> Clock {
+        self.inner.shared.clock
     }
 
     /// The time for records and displays: cluster time, or the wall clock while that is unknown.

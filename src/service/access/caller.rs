@@ -9,6 +9,7 @@ use std::{net::IpAddr, sync::Arc};
 
 use embergrid_api::resource::grant::Grant;
 use embergrid_catalog::{Action, Need, User, UserId};
+use embergrid_client::wire::TraceParent;
 use embergrid_node::budget::Tenant;
 use embergrid_types::{Class, Error, Result};
 use tokio_util::sync::CancellationToken;
@@ -24,11 +25,23 @@ pub struct Caller {
     login: Arc<Login>,
     address: Option<IpAddr>,
     audit: Audit,
+    trace: Option<TraceParent>,
 }
 
 impl Caller {
     pub(super) fn new(login: Arc<Login>, address: Option<IpAddr>, audit: Audit) -> Self {
-        Caller { login, address, audit }
+        Caller { login, address, audit, trace: None }
+    }
+
+    /// Returns this caller with the `traceparent` of its request.
+    #[must_use]
+    pub fn with_trace(self, trace: Option<TraceParent>) -> Caller {
+        Caller { trace, ..self }
+    }
+
+    /// The `traceparent` of its request, if that has a valid one.
+    pub(crate) fn trace(&self) -> Option<TraceParent> {
+        self.trace
     }
 
     /// Returns this caller with all grants, for a request that the node makes once it has authorized this

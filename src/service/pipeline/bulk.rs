@@ -291,6 +291,7 @@ fn submit(pipeline: &mut Pipeline<Vec<SingleAnswer<'_>>>, map: &MapView, window:
                 key: key.clone(),
                 deadline_ms: 0,
                 verb: verb.clone(),
+                trace: batch.pipeline.request_trace,
                 has_final_key: false,
                 encoded: None,
             };

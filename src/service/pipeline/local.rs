@@ -133,6 +133,7 @@ impl LocalExecutor {
         let bytes = operation.size();
         let since_us = env.now_us;
         let id = operation.map;
+        let trace = operation.trace;
         let redact = matches!(&operation.verb, Verb::Put(put) if put.redact);
 
         match env.check(operation, self.under_way.vacant_key(), &mut self.last_update) {
@@ -157,7 +158,7 @@ impl LocalExecutor {
                     wants_old: wants_old(&request.op),
                     redact,
                     _copies,
-                    info: WriteInfo { kind, partition, request: request.id, arrived_us: since_us },
+                    info: WriteInfo { kind, partition, request: request.id, trace, arrived_us: since_us },
                 });
                 self.bytes += bytes;
                 self.requests.push((partition, request));

@@ -31,7 +31,7 @@ use std::{
     time::Duration,
 };
 
-use embergrid_client::wire::v1::op::Verb;
+use embergrid_client::wire::{TraceParent, v1::op::Verb};
 use embergrid_core::{partition::View, worker::Primaries};
 use embergrid_node::runtime::{Grid, Queue};
 use embergrid_types::{Error, Result, SessionId};
@@ -76,6 +76,9 @@ pub(super) struct Pipeline<S> {
     forwarder: Forwarder,
     /// The caller's own limit for the reply of another node, if it has one.
     forward_timeout: Option<Duration>,
+    /// The `traceparent` of the request, for the writes of a batch. A session outlives any span, so each of
+    /// its operations has its own instead.
+    request_trace: Option<TraceParent>,
     answers: S,
 }
 
@@ -98,8 +101,9 @@ impl<S: AnswerSink> Pipeline<S> {
             view: grid.view(),
             primaries: grid.primaries(),
             local: LocalExecutor::open(grid.clone(), service.tracer.clone(), caller.tenant()),
-            forwarder: Forwarder::new(grid.clone(), session, caller.tenant(), answers.needs_rows()),
+            forwarder: Forwarder::new(service, session, caller.tenant(), answers.needs_rows()),
             forward_timeout: None,
+            request_trace: caller.trace(),
             answers,
             grid,
         }

@@ -12,7 +12,7 @@ use embergrid_api::resource::processor::{MAX_VALUE_BYTES, check_argument};
 use embergrid_base::row::{self, MAX_ROW_BYTES, Patch, RowRef};
 use embergrid_catalog::{Invocation, UserId};
 use embergrid_client::wire::{
-    Element, MAX_EXECUTE_BYTES, OpRef, check_cluster,
+    Element, MAX_EXECUTE_BYTES, OpRef, TraceParent, check_cluster,
     v1::{self, op::Verb},
 };
 use embergrid_core::partition::{MapView, Op, PutMode, ReplyTo, Request, Ttl, View};
@@ -48,6 +48,8 @@ pub(crate) struct Operation<'a> {
     /// The deadline, relative to now; 0 means none.
     pub(crate) deadline_ms: u32,
     pub(crate) verb: Verb,
+    /// The span of the caller that a write belongs to.
+    pub(crate) trace: Option<TraceParent>,
     /// The original protobuf encoding, if any. Forwarding reuses it.
     pub(crate) encoded: Option<Element<'a>>,
 }
@@ -85,10 +87,21 @@ impl<'a> Operation<'a> {
         let number = op.number;
         let map = MapId(op.map);
         let deadline_ms = op.deadline_ms;
+        let trace = op.traceparent.and_then(TraceParent::parse);
         let has_final_key = true;
         let encoded = Some(element);
-        let operation =
-            Operation { tag, number, keyed: None, map, key, has_final_key, deadline_ms, verb, encoded };
+        let operation = Operation {
+            tag,
+            number,
+            keyed: None,
+            map,
+            key,
+            has_final_key,
+            deadline_ms,
+            verb,
+            trace,
+            encoded,
+        };
         Ok(Decoded { tag, idempotency_key, operation: Ok(operation) })
     }
 

@@ -125,6 +125,7 @@ async fn execute(
             key: key.clone(),
             deadline_ms: if deadline_ms > 0 { left_ms } else { 0 },
             verb: verb.clone(),
+            trace: caller.trace(),
             has_final_key: false,
             encoded: None,
         };

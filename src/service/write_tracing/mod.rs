@@ -1,4 +1,5 @@
-//! Reports where the writes of clients spend their time: in histograms by stage, and in the [`slow`] write log.
+//! Reports where the writes of clients spend their time: in histograms by stage, in the [`slow`] write log,
+//! and as the [`spans`] of sampled traces.
 //!
 //! The reply to every write brings a [`Timeline`] from its partition. The node that has executed the write
 //! passes it to a [`Recorder`] when it answers the client.
@@ -7,24 +8,32 @@
 //! recorder merges such neighbours into one [`WriteGroup`]. So a write costs only a comparison, and a delayed
 //! batch does not displace everything else from the slow write log.
 
+mod export;
+mod otlp;
 mod slow;
+mod spans;
 
 use std::sync::Arc;
 
 use embergrid_api::report::slow_writes::WriteStage;
+use embergrid_client::wire::TraceParent;
 use embergrid_core::partition::{MapView, Timeline};
-use embergrid_node::runtime::Grid;
+use embergrid_node::runtime::{Clock, Grid};
 use embergrid_telemetry::{Histogram, Kind, Outcome};
 use embergrid_types::{PartitionId, RequestId};
 
-use self::slow::SlowLog;
-pub(crate) use self::slow::serve;
+pub use self::export::TraceExport;
+pub(crate) use self::{export::Exporter, slow::serve, spans::ForwardSpans};
+use self::{export::SpanQueue, slow::SlowLog};
 
 /// The destinations of a node's timelines.
 pub(crate) struct WriteTracer {
     /// One for each of [`WriteStage::ALL`].
     histograms: [Arc<Histogram>; WriteStage::ALL.len()],
     slow_log: SlowLog,
+    /// `None` if the node exports no spans.
+    spans: Option<SpanQueue>,
+    clock: Clock,
 }
 
 /// The facts about a write that are known when it is submitted.
@@ -33,6 +42,7 @@ pub(crate) struct WriteInfo {
     pub(crate) kind: Kind,
     pub(crate) partition: PartitionId,
     pub(crate) request: Option<RequestId>,
+    pub(crate) trace: Option<TraceParent>,
     pub(crate) arrived_us: u64,
 }
 
@@ -65,11 +75,13 @@ impl WriteGroup {
 
 impl WriteTracer {
     /// A tracer that logs the writes that take `slow_write_ms` or longer, or none if that is 0.
-    pub(crate) fn new(grid: &Grid, slow_write_ms: u32) -> Self {
+    pub(crate) fn new(grid: &Grid, slow_write_ms: u32, spans: Option<SpanQueue>) -> Self {
         let metrics = grid.metrics();
         WriteTracer {
             histograms: WriteStage::ALL.map(|stage| metrics.write_stage_durations(stage.name())),
             slow_log: SlowLog::new(metrics, slow_write_ms),
+            spans,
+            clock: grid.clock(),
         }
     }
 
@@ -83,6 +95,18 @@ impl WriteTracer {
             self.histograms[stage as usize].record_many(spent_us, group.count.into());
         }
         self.slow_log.add_if_slow(group);
+
+        if let Some(parent) = group.first.trace
+            && let Some(queue) = self.queue_for(parent)
+        {
+            queue.push(spans::of_writes(group, parent, self.clock.start_unix_us()));
+        }
+    }
+
+    /// The queue for the spans under `parent`, if they are exported. The caller decides which traces are
+    /// sampled.
+    fn queue_for(&self, parent: TraceParent) -> Option<&SpanQueue> {
+        if parent.is_sampled { self.spans.as_ref() } else { None }
     }
 }
 
@@ -113,6 +137,7 @@ impl Recorder<'_> {
             && group.timeline == *timeline
             && group.first.arrived_us == write.arrived_us
             && group.first.kind == write.kind
+            && group.first.trace == write.trace
             && group.outcome == outcome
             && Arc::ptr_eq(&group.map, map)
         {

@@ -20,7 +20,7 @@ use embergrid_api::{
 use embergrid_net::{Call, Net};
 use embergrid_node::runtime::Grid;
 use embergrid_telemetry::{Counter, Metrics};
-use embergrid_types::{Result, Timestamp};
+use embergrid_types::{Result, Timestamp, to_hex};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -104,6 +104,7 @@ fn describe(group: &WriteGroup) -> SlowWrite {
         writes: group.count,
         partition: group.first.partition.0,
         request: group.request_id(),
+        trace: group.first.trace.map(|parent| to_hex(&parent.trace_id)),
         total_ms: to_ms(group.total_us()),
         stages: group.stages().map(|(stage, us)| StageTime { stage, ms: to_ms(us) }).collect(),
     }
@@ -114,6 +115,7 @@ fn warn(write: &SlowWrite) {
         Vec::from_iter(write.stages.iter().map(|time| format!("{} {} ms", time.stage.name(), time.ms)));
     tracing::warn!(
         request = write.request,
+        trace = write.trace,
         map = %write.map,
         kind = %write.kind,
         outcome = %write.outcome,

@@ -107,9 +107,11 @@ fn push_all(
 
     let mut ops = Elements::read(batch.ops.0, OPS).ok_or_else(|| malformed("an operation is truncated"))?;
     let mut keys = batch.keyed.iter().peekable();
+    let mut traces = batch.traces.iter().peekable();
     while let Some(element) = ops.read_next() {
         let Decoded { tag, operation, .. } = Operation::decode(element, grid.cluster()).map_err(malformed)?;
         let keyed = keys.next_if(|(keyed_tag, _)| *keyed_tag == tag).map(|(_, keyed)| keyed);
+        let trace = traces.next_if(|(traced_tag, _)| *traced_tag == tag).map(|(_, trace)| *trace);
         let accepted = operation.and_then(|operation| {
             if replies.bytes() + executor.bytes() >= REPLY_BYTES {
                 let error =
@@ -118,7 +120,7 @@ fn push_all(
             }
             let partition = grid.partition_of(&operation.key);
             match primaries.node(partition) {
-                Some(node) if node == grid.me() => Ok((partition, Operation { keyed, ..operation })),
+                Some(node) if node == grid.me() => Ok((partition, Operation { keyed, trace, ..operation })),
                 elsewhere => Err(Primaries::elsewhere(partition, elsewhere)),
             }
         });

@@ -13,6 +13,7 @@ mod outgoing;
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use embergrid_client::wire::TraceParent;
 use embergrid_core::partition::View;
 use embergrid_net::{Call, Net, Raw};
 use embergrid_node::{
@@ -58,6 +59,9 @@ struct ForwardedBatch {
     /// The operations with idempotency keys, by tag and in their order. `Op` has no field for their ids,
     /// which a client could forge.
     keyed: Vec<(u32, KeyedWrite)>,
+    /// The parent spans of the traced writes, by tag and in their order. They replace those in `ops`, because
+    /// the sender may have put a span of its own in between.
+    traces: Vec<(u32, TraceParent)>,
 }
 
 impl Call for ForwardedBatch {

@@ -9,12 +9,13 @@ use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     future::Future,
     pin::Pin,
+    sync::Arc,
     task::{Context, Poll},
     time::Duration,
 };
 
 use bytes::Bytes;
-use embergrid_client::wire::{Elements, Packed, TAG, v1};
+use embergrid_client::wire::{Elements, Packed, TAG, TraceParent, v1};
 use embergrid_net::{Call, Raw};
 use embergrid_node::{budget::Tenant, runtime::Grid};
 use embergrid_types::{CallError, Class, Error, MapId, NodeId, Result, SessionId};
@@ -29,6 +30,8 @@ use crate::{
         idempotency::KeyedWrite,
         operation::Operation,
     },
+    service::Service,
+    write_tracing::{ForwardSpans, WriteTracer},
 };
 
 /// The maximum number of concurrent calls to one node. Further operations join the next batch.
@@ -44,6 +47,7 @@ const REPLIES: u32 = 2;
 /// that safe; a client that needs one write before another waits for its reply.
 pub(in crate::pipeline) struct Forwarder {
     grid: Grid,
+    tracer: Arc<WriteTracer>,
     session: SessionId,
     tenant: Tenant,
     needs_rows: bool,
@@ -72,6 +76,8 @@ struct UnsentBatch {
     since_us: u64,
     ops: Packed<3>,
     keyed: Vec<(u32, KeyedWrite)>,
+    traces: Vec<(u32, TraceParent)>,
+    spans: ForwardSpans,
     written: BTreeSet<MapId>,
     slots: Vec<usize>,
 }
@@ -88,6 +94,7 @@ struct Returned {
     node: NodeId,
     number: u64,
     slots: Vec<usize>,
+    spans: ForwardSpans,
     replies: std::result::Result<Raw, CallError>,
 }
 
@@ -98,6 +105,8 @@ impl UnsentBatch {
             since_us,
             ops: Packed::default(),
             keyed: Vec::new(),
+            traces: Vec::new(),
+            spans: ForwardSpans::default(),
             written: BTreeSet::new(),
             slots: Vec::new(),
         }
@@ -129,6 +138,7 @@ impl UnsentBatch {
                 cluster: None,
                 idempotency_key: None,
                 occurrence: 0,
+                traceparent: None,
                 tag,
                 number: operation.number,
                 map: operation.map.0,
@@ -150,9 +160,15 @@ impl UnsentBatch {
 }
 
 impl Forwarder {
-    pub(in crate::pipeline) fn new(grid: Grid, session: SessionId, tenant: Tenant, needs_rows: bool) -> Self {
+    pub(in crate::pipeline) fn new(
+        service: &Service,
+        session: SessionId,
+        tenant: Tenant,
+        needs_rows: bool,
+    ) -> Self {
         Forwarder {
-            grid,
+            grid: service.grid.clone(),
+            tracer: service.tracer.clone(),
             session,
             tenant,
             needs_rows,
@@ -191,6 +207,9 @@ impl Forwarder {
         self.bytes += bytes;
         if !operation.verb.is_read() {
             self.new_writes += 1;
+            if let Some(parent) = operation.trace {
+                batch.traces.push((slot as u32, batch.spans.begin(&self.tracer, parent, now_us)));
+            }
         }
         batch.push(operation, slot, now_us);
     }
@@ -203,7 +222,7 @@ impl Forwarder {
 
         for (&node, outbox) in &mut self.nodes {
             while outbox.calls < CALLS_PER_NODE
-                && let Some(UnsentBatch { number, since_us, ops, keyed, written, slots }) =
+                && let Some(UnsentBatch { number, since_us, ops, keyed, traces, spans, written, slots }) =
                     outbox.waiting.pop_front()
             {
                 outbox.calls += 1;
@@ -221,10 +240,12 @@ impl Forwarder {
                     needs_rows: self.needs_rows,
                     ops: Raw(ops.into_bytes()),
                     keyed,
+                    traces,
                 };
                 let call = send(self.grid.clone(), node, batch, timeout);
-                self.calls
-                    .push(Box::pin(async move { Returned { node, number, slots, replies: call.await } }));
+                self.calls.push(Box::pin(async move {
+                    Returned { node, number, slots, spans, replies: call.await }
+                }));
             }
         }
 
@@ -259,10 +280,16 @@ impl Forwarder {
 
     /// Answers every operation of a batch.
     fn finish(&mut self, batch: Returned, answers: &mut impl AnswerSink) {
-        let Returned { node, number, slots, replies } = batch;
+        let Returned { node, number, slots, spans, replies } = batch;
         if let Some(outbox) = self.nodes.get_mut(&node) {
             outbox.calls = outbox.calls.saturating_sub(1);
         }
+
+        let failure = match &replies {
+            Ok(_) => None,
+            Err(CallError::NotDone(error) | CallError::Unknown(error)) => Some(error.class),
+        };
+        spans.end(&self.tracer, &self.grid, node, failure);
 
         let passed_on =
             replies.and_then(|replies| self.pass_on(number, replies, answers).map_err(CallError::Unknown));
@@ -359,6 +386,7 @@ mod tests {
             key: Key::from(1),
             deadline_ms,
             verb,
+            trace: None,
             has_final_key: false,
             encoded: None,
         }

@@ -30,6 +30,7 @@ const COLUMNS = [
   { title: "Node", cell: ({ node }) => node },
   { title: "Partition", kind: "number", cell: ({ partition }) => partition },
   { title: "Request", kind: "text", cell: ({ request }) => request ?? UNKNOWN },
+  { title: "Trace", kind: "text", cell: ({ trace }) => trace ?? UNKNOWN },
 ];
 
 export function SlowWrites() {

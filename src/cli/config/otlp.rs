@@ -1,0 +1,102 @@
+//! Configures the export of traces from `telemetry.otlp_endpoint` and the standard variables of
+//! OpenTelemetry: <https://opentelemetry.io/docs/specs/otel/protocol/exporter/>.
+
+use std::{collections::BTreeMap, fs};
+
+use embergrid_service::TraceExport;
+use embergrid_types::{Error, Result};
+use percent_encoding::percent_decode_str;
+
+use super::environment::Environment;
+
+/// The destination of spans, if there is one. `endpoint` is the setting, which overrides the variables.
+pub(super) fn read(endpoint: Option<&str>, environment: &Environment) -> Result<Option<TraceExport>> {
+    // The standard treats an empty variable as unset.
+    let variable = |name: &str| {
+        let (_, value) = environment.iter().find(|(found, _)| found == name)?;
+        value.to_str().filter(|value| !value.is_empty())
+    };
+    let exporter_variable = |suffix: &str| {
+        variable(&format!("OTEL_EXPORTER_OTLP_TRACES_{suffix}"))
+            .or_else(|| variable(&format!("OTEL_EXPORTER_OTLP_{suffix}")))
+    };
+    let is_set_to = |name, value| variable(name).is_some_and(|found| found.eq_ignore_ascii_case(value));
+
+    if is_set_to("OTEL_SDK_DISABLED", "true") || is_set_to("OTEL_TRACES_EXPORTER", "none") {
+        return Ok(None);
+    }
+
+    // Only the variable for traces has the whole URL. The others have the base for all kinds of telemetry.
+    let with_path = |base: &str| format!("{}/v1/traces", base.trim_end_matches('/'));
+    let url = if let Some(base) = endpoint {
+        with_path(base)
+    } else if let Some(url) = variable("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT") {
+        url.to_owned()
+    } else if let Some(base) = variable("OTEL_EXPORTER_OTLP_ENDPOINT") {
+        with_path(base)
+    } else {
+        return Ok(None);
+    };
+    if !url.starts_with("http://") && !url.starts_with("https://") {
+        return Err(Error::invalid("the OTLP endpoint is not a URL with `http://` or `https://`").hint(
+            "set `telemetry.otlp_endpoint` or OTEL_EXPORTER_OTLP_ENDPOINT to a value such as \
+             http://localhost:4318",
+        ));
+    }
+
+    let headers = parse_pairs("OTEL_EXPORTER_OTLP_HEADERS", exporter_variable("HEADERS"))?;
+    let ca = exporter_variable("CERTIFICATE").map(fs::read_to_string).transpose().map_err(|error| {
+        Error::invalid(format!("the file that OTEL_EXPORTER_OTLP_CERTIFICATE names cannot be read: {error}"))
+    })?;
+
+    let mut resource = parse_pairs("OTEL_RESOURCE_ATTRIBUTES", variable("OTEL_RESOURCE_ATTRIBUTES"))?;
+    if let Some(name) = variable("OTEL_SERVICE_NAME") {
+        resource.insert("service.name".to_owned(), name.to_owned());
+    }
+    Ok(Some(TraceExport { url, headers, ca, resource }))
+}
+
+/// Parses a list such as `a=1,b=two%20words`. The error does not quote it, because it may contain secrets.
+fn parse_pairs(name: &str, list: Option<&str>) -> Result<BTreeMap<String, String>> {
+    let mut pairs = BTreeMap::new();
+    for pair in list.unwrap_or_default().split(',').filter(|pair| !pair.trim().is_empty()) {
+        let Some((key, value)) = pair.split_once('=') else {
+            return Err(Error::invalid(format!("{name} is not a list of the form `key=value,key=value`")));
+        };
+        pairs
+            .insert(key.trim().to_owned(), percent_decode_str(value.trim()).decode_utf8_lossy().into_owned());
+    }
+    Ok(pairs)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const BASE: (&str, &str) = ("OTEL_EXPORTER_OTLP_ENDPOINT", "http://base:4318/");
+    const TRACES: (&str, &str) = ("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "https://traces/in");
+
+    fn export(endpoint: Option<&str>, variables: &[(&str, &str)]) -> Result<Option<TraceExport>> {
+        read(endpoint, &variables.iter().map(|(name, value)| (name.into(), value.into())).collect())
+    }
+
+    #[test]
+    fn the_most_specific_endpoint_wins_unless_the_export_is_disabled() {
+        let url = |endpoint, variables| export(endpoint, variables).unwrap().map(|export| export.url);
+        assert_eq!(url(None, &[]), None);
+        assert_eq!(url(None, &[(BASE.0, "")]), None);
+        assert_eq!(url(None, &[BASE]).unwrap(), "http://base:4318/v1/traces");
+        assert_eq!(url(None, &[BASE, TRACES]).unwrap(), "https://traces/in");
+        assert_eq!(url(Some("http://set"), &[BASE, TRACES]).unwrap(), "http://set/v1/traces");
+        assert_eq!(url(Some("http://set"), &[("OTEL_SDK_DISABLED", "TRUE")]), None);
+        assert_eq!(url(None, &[BASE, ("OTEL_TRACES_EXPORTER", "none")]), None);
+    }
+
+    #[test]
+    fn malformed_values_are_refused_without_being_quoted() {
+        assert!(export(Some("localhost:4318"), &[]).unwrap_err().message.contains("not a URL"));
+
+        let error = export(None, &[BASE, ("OTEL_EXPORTER_OTLP_HEADERS", "Bearer secret")]).unwrap_err();
+        assert!(error.message.contains("key=value") && !error.to_string().contains("secret"), "{error}");
+    }
+}
