@@ -17,6 +17,7 @@ from ._processors import FullKey
 from ._results import Defined, EventKind, Invoked, Job, Put, Removed, Rows, Stored, StoredRow, Updated
 from ._session import Session
 from ._subscription import AsyncSubscription
+from ._tracing import current_traceparent
 from ._values import Key, Row, Seconds, TimeUnit, Zone, duration, normalize, to_tzinfo
 from .errors import InvalidError, NotFoundError, OutdatedError
 
@@ -51,6 +52,8 @@ class AsyncMap:
             if native.identity() != self._identity:
                 message = f"the map `{self.name}` was dropped, or another cluster answers now"
                 raise NotFoundError(message, "a new map has its name: open it with `map` again")
+        if traceparent := current_traceparent():
+            native = native.with_traceparent(traceparent)
         return native if self._idempotency_key is None else native.with_idempotency_key(self._idempotency_key)
 
     async def put(

@@ -62,6 +62,13 @@ impl Map {
         }
     }
 
+    fn with_traceparent(&self, traceparent: &str) -> Map {
+        Map {
+            map: ForkSafe::new(self.map.with_traceparent(traceparent)),
+            client: ForkSafe::new(self.client.clone()),
+        }
+    }
+
     fn put(
         &self,
         key: PyKey,

@@ -1,5 +1,6 @@
 """The spans that nodes export for sampled writes."""
 
+import asyncio
 import json
 import os
 import re
@@ -12,6 +13,8 @@ import pytest
 import requests
 from collector import Collector, eventually
 from opentelemetry.proto.trace.v1.trace_pb2 import Span, Status
+from opentelemetry.sdk.trace import TracerProvider
+from opentelemetry.sdk.trace.sampling import ALWAYS_OFF
 from three_nodes import Cluster
 
 import embergrid
@@ -174,3 +177,54 @@ def test_a_forwarded_write_is_one_trace_across_nodes(collector, tmp_path, monkey
         assert (forward.resource["service.instance.id"], write.message.name) == ("n0", "put counters")
         assert write.resource["service.instance.id"] == forward.attributes["embergrid.primary"] != "n0"
         assert write.message.trace_id == forward.message.trace_id
+
+
+def test_the_sdk_passes_on_the_current_span(node, collector):
+    tracer = TracerProvider().get_tracer("test")
+    unsampled = TracerProvider(sampler=ALWAYS_OFF).get_tracer("test")
+
+    async def write_in_task(key):
+        async with await embergrid.connect_async(node, timeout=120) as grid:
+            with tracer.start_as_current_span("task") as span:
+                await (await grid.map("counters")).put(key, {"n": 1})
+        return span
+
+    async def write_in_tasks():
+        return await asyncio.gather(write_in_task("b"), write_in_task("c"))
+
+    with embergrid.connect(node, timeout=120) as grid:
+        counters = grid.map("counters")
+        counters.put("a", {"n": 1})
+        with unsampled.start_as_current_span("unsampled"):
+            counters.put("a", {"n": 2})
+        with tracer.start_as_current_span("blocking") as blocking:
+            counters.get("a")
+            counters.put("a", {"n": 3})
+
+    contexts = [span.get_span_context() for span in (blocking, *asyncio.run(write_in_tasks()))]
+    for context in contexts:
+        [write] = collector.children(context.span_id.to_bytes(8))
+        assert (write.message.name, write.message.trace_id) == ("put counters", context.trace_id.to_bytes(16))
+        assert "embergrid.request.id" in write.attributes
+    assert len({span.message.trace_id for span in collector.spans}) == len(contexts)
+
+
+def test_writes_go_on_while_the_collector_hangs(node, collector):
+    tracer = TracerProvider().get_tracer("test")
+    collector.is_answering.clear()
+
+    async def write(counters, key):
+        with tracer.start_as_current_span("write"):
+            await counters.put(str(key), {"n": 1})
+
+    async def overflow_the_queue():
+        async with await embergrid.connect_async(node, timeout=120) as grid:
+            counters = await grid.map("counters")
+            while counted_spans(node, "dropped") == 0:
+                await asyncio.gather(*(write(counters, key) for key in range(500)))
+
+    asyncio.run(asyncio.wait_for(overflow_the_queue(), 120))
+    assert counted_spans(node, "exported") == 0
+
+    collector.is_answering.set()
+    eventually(lambda: counted_spans(node, "exported") > 0)

@@ -21,6 +21,8 @@ use crate::wire::{Packed, v1::op::Verb};
 const MAX_HEAD_BYTES: usize = 33;
 /// The maximum size of the fields `idempotency_key` and `occurrence`, without the bytes of the key.
 const MAX_KEYED_BYTES: usize = 13;
+/// The maximum size of the field `traceparent`, without its text.
+const MAX_TRACED_BYTES: usize = 3;
 /// The operations of one call share blocks of memory of this size, except for the first block and for longer
 /// operations.
 const BLOCK_BYTES: usize = 4096;
@@ -103,6 +105,7 @@ impl Operation for EncodedOp {
 pub(super) struct OpEncoder<'a> {
     map: v1::MapIdentity,
     idempotency_key: Option<&'a Bytes>,
+    traceparent: Option<&'a Bytes>,
     /// The space that an operation needs beside its key and its verb.
     overhead_bytes: usize,
     block: BytesMut,
@@ -112,9 +115,22 @@ pub(super) struct OpEncoder<'a> {
 }
 
 impl<'a> OpEncoder<'a> {
-    pub(super) fn new(map: v1::MapIdentity, idempotency_key: Option<&'a Bytes>) -> Self {
-        let overhead_bytes = MAX_HEAD_BYTES + idempotency_key.map_or(0, |key| MAX_KEYED_BYTES + key.len());
-        OpEncoder { map, idempotency_key, overhead_bytes, block: BytesMut::new(), block_bytes: 0 }
+    pub(super) fn new(
+        map: v1::MapIdentity,
+        idempotency_key: Option<&'a Bytes>,
+        traceparent: Option<&'a Bytes>,
+    ) -> Self {
+        let overhead_bytes = MAX_HEAD_BYTES
+            + idempotency_key.map_or(0, |key| MAX_KEYED_BYTES + key.len())
+            + traceparent.map_or(0, |text| MAX_TRACED_BYTES + text.len());
+        OpEncoder {
+            map,
+            idempotency_key,
+            traceparent,
+            overhead_bytes,
+            block: BytesMut::new(),
+            block_bytes: 0,
+        }
     }
 
     /// Encodes one more operation. `occurrence` gives the [number of earlier writes](super::occurrences) to
@@ -135,6 +151,11 @@ impl<'a> OpEncoder<'a> {
         verb.encode(block);
         if let Some(key) = self.idempotency_key {
             append_idempotency_key(block, key, occurrence());
+        }
+        if let Some(traceparent) = self.traceparent
+            && !verb.is_read()
+        {
+            encoding::bytes::encode(18, traceparent, block);
         }
 
         EncodedOp {
@@ -173,21 +194,24 @@ mod tests {
     }
 
     #[test]
-    fn an_idempotency_key_fits_in_the_reserved_block() {
+    fn an_idempotency_key_and_a_traceparent_fit_in_the_reserved_block() {
         let name = Bytes::from(vec![b'k'; 255]);
+        let traceparent = Bytes::from(vec![b'0'; 55]);
         let verb = Verb::Remove(v1::RemoveOp::default());
-        let mut encoder = OpEncoder::new(v1::MapIdentity { cluster: 7, id: u32::MAX }, Some(&name));
+        let mut encoder =
+            OpEncoder::new(v1::MapIdentity { cluster: 7, id: u32::MAX }, Some(&name), Some(&traceparent));
         let encoded = encoder.encode(&[1], &verb, || u32::MAX).bytes;
         assert!(encoded.len() <= encoder.overhead_bytes + 1 + verb.encoded_len());
         let op = v1::Op::decode(encoded).unwrap();
         assert_eq!((op.idempotency_key, op.occurrence), (Some(name), u32::MAX));
+        assert_eq!(op.traceparent, Some(traceparent));
     }
 
     #[test]
     fn an_encoded_operation_is_the_message_without_tag_and_number() {
         let key = [1; 300];
         let put = v1::PutOp { value: vec![7; 5000].into(), want_old: true, ..Default::default() };
-        let mut encoder = OpEncoder::new(v1::MapIdentity { cluster: 7, id: u32::MAX }, None);
+        let mut encoder = OpEncoder::new(v1::MapIdentity { cluster: 7, id: u32::MAX }, None, None);
         for verb in [Verb::Get(v1::GetOp { only_version: true }), Verb::Put(put)] {
             let encoded = encoder.encode(&key, &verb, || 1);
             assert_eq!(encoded.key(), key);

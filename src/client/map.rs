@@ -28,7 +28,10 @@ use super::{
     score::{Binding, Score, Unscored},
     unary::RETRY,
 };
-use crate::wire::v1::{self, op::Verb};
+use crate::wire::{
+    TraceParent,
+    v1::{self, op::Verb},
+};
 
 /// A map. Cheap to clone.
 ///
@@ -40,18 +43,19 @@ pub struct Map {
     inner: Arc<Inner>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Inner {
     client: Client,
-    /// Shared with the handles that differ only in their idempotency key.
+    /// Shared with the handles that differ only in their idempotency key or their trace.
     description: Arc<RwLock<Arc<Description>>>,
     idempotency_key: Option<Bytes>,
+    traceparent: Option<Bytes>,
 }
 
 impl Map {
     pub(super) fn new(client: Client, description: Description) -> Self {
         let description = Arc::new(RwLock::new(Arc::new(description)));
-        Map { inner: Arc::new(Inner { client, description, idempotency_key: None }) }
+        Map { inner: Arc::new(Inner { client, description, idempotency_key: None, traceparent: None }) }
     }
 
     /// The same map, whose writes are safe to repeat after a timeout, or from another process. The client's
@@ -81,9 +85,26 @@ impl Map {
     }
 
     fn keyed_by(&self, idempotency_key: Option<Bytes>) -> Map {
-        let client = self.inner.client.clone();
-        let description = self.inner.description.clone();
-        Map { inner: Arc::new(Inner { client, description, idempotency_key }) }
+        Map { inner: Arc::new(Inner { idempotency_key, ..Inner::clone(&self.inner) }) }
+    }
+
+    /// The same map, whose writes belong to a span of the caller's trace. The nodes export their spans as its
+    /// children. `traceparent` is the value of the header of W3C Trace Context. If it is invalid, or its
+    /// trace is not sampled, the writes are sent without a trace.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example(stock: embergrid_client::Map) -> embergrid_client::Result<()> {
+    /// let traced = stock.with_traceparent("00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01");
+    /// traced.set("lamp", &serde_json::json!({ "n": 9 })).await?;
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn with_traceparent(&self, traceparent: &str) -> Map {
+        // A trace that is not sampled has no spans, so sending it with every write would be wasted.
+        let sampled = TraceParent::parse(traceparent.as_bytes()).filter(|parent| parent.is_sampled);
+        let traceparent = sampled.map(|parent| Bytes::from(parent.to_string()));
+        Map { inner: Arc::new(Inner { traceparent, ..Inner::clone(&self.inner) }) }
     }
 
     pub(super) fn has_idempotency_key(&self) -> bool {
@@ -147,7 +168,11 @@ impl Map {
     fn encoder(&self) -> (OpEncoder<'_>, Option<Arc<Schema>>) {
         let description = self.inner.description.read();
         (
-            OpEncoder::new(description.identity(), self.inner.idempotency_key.as_ref()),
+            OpEncoder::new(
+                description.identity(),
+                self.inner.idempotency_key.as_ref(),
+                self.inner.traceparent.as_ref(),
+            ),
             description.schema.clone(),
         )
     }

@@ -322,7 +322,7 @@ mod tests {
 
     fn submit_writes(state: &mut State, count: usize) {
         for _ in 0..count {
-            let op = OpEncoder::new(v1::MapIdentity::default(), None).encode(
+            let op = OpEncoder::new(v1::MapIdentity::default(), None, None).encode(
                 b"\x02key",
                 &v1::op::Verb::Put(v1::PutOp::default()),
                 || 0,

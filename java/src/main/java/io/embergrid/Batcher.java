@@ -63,7 +63,8 @@ final class Batcher {
     }
 
     void submit(Call call) {
-        if (!call.command().isShareable()) {
+        // A request has only one `traceparent`, which would put the writes of other calls into the same trace.
+        if (!call.command().isShareable() || call.traceparent() != null) {
             threads.execute(() -> sendAlone(call));
             return;
         }

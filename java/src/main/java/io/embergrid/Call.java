@@ -12,16 +12,18 @@ final class Call {
     private final Duration timeout;
     private final Consumer<Call> onDone;
     private final AtomicInteger unsettled;
+    private final String traceparent;
     /** In the time of {@link System#nanoTime}. */
     private volatile long deadline;
 
-    /** {@code onDone} runs on the thread that settles the last operation. */
+    /** {@code onDone} runs on the thread that settles the last operation. The caller's thread creates the call, because it has the span. */
     Call(Command<?> command, boolean isAsync, Duration timeout, Consumer<Call> onDone) {
         this.command = command;
         this.isAsync = isAsync;
         this.timeout = timeout;
         this.onDone = onDone;
         this.unsettled = new AtomicInteger(command.operations().size());
+        this.traceparent = command.route().isWrite() ? Tracing.currentTraceparent() : null;
         restartTimeout();
         operations().forEach(operation -> operation.attach(this));
     }
@@ -36,6 +38,11 @@ final class Call {
 
     List<Operation> operations() {
         return command.operations();
+    }
+
+    /** The sampled span in which a write was made, or null. */
+    String traceparent() {
+        return traceparent;
     }
 
     boolean isAsync() {

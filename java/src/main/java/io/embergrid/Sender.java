@@ -124,7 +124,12 @@ final class Sender {
         Duration timeout = retry.begin(nanosLeft);
         try {
             var request = new Transport.Request(route.method(), route.target(), headers(route, number), route.body(operations));
-            Premise premise = operations.getFirst().call().command().premise();
+            Call call = operations.getFirst().call();
+            if (call.traceparent() != null) {
+                request = request.withHeader("traceparent", call.traceparent());
+            }
+
+            Premise premise = call.command().premise();
             if (premise == null) {
                 exchange(route, operations, request, timeout);
             } else {
