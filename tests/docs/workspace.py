@@ -13,8 +13,8 @@ from terminal import Terminal
 
 NODE_PORTS = (7700, 7701, 7710, 7711, 7720, 7721)
 SERVER_PORTS = {"kafka": "9092", "postgres": "5432"}
-#: A page starts this server itself.
-MQTT_PORT = "1883"
+#: The ports of an MQTT broker and of a collector of traces, which a page starts itself.
+OWN_SERVER_PORTS = ("1883", "4318")
 
 
 def free_node_ports(stack):
@@ -44,8 +44,9 @@ class Workspace:
                 server = Server(name)
                 stack.callback(server.close)
                 self.replacements[port] = str(server.port)
-        if any(MQTT_PORT in command for command in commands):
-            self.replacements[MQTT_PORT] = str(free_port())
+        for port in OWN_SERVER_PORTS:
+            if any(port in command for command in commands):
+                self.replacements[port] = str(free_port())
         self._copy_repository()
         self.terminal, self.other_terminal = self._open_terminal(), None
         if "embergrid node" not in commands[0]:
