@@ -186,7 +186,7 @@ fn the_load_generator_measures_every_row() {
         vec!["bench", "set", "--requests", "500", "--callers", "4"],
         vec!["bench", "set", "--requests", "500", "--callers", "2", "--batch", "16", "--connections", "2"],
         vec!["bench", "get", "--requests", "500", "--callers", "4", "--batch", "16"],
-        vec!["bench", "get", "--requests", "200", "--callers", "2", "--rate", "2000"],
+        vec!["bench", "get", "--requests", "200", "--callers", "2", "--rate", "2000", "--warm-up", "50"],
     ] {
         let report = node.run(&arguments).json();
         assert_eq!(report["errors"], 0, "{arguments:?}");

@@ -3,11 +3,13 @@
 //! Closed loop: a caller makes its next call when the previous one returns. Open loop: calls are scheduled at
 //! a fixed rate regardless of replies. Latency is then measured from the scheduled time, so a stall affects
 //! every call that it delayed (no coordinated omission).
+//!
+//! The warm-up is the beginning of the same run, so there is no pause between it and the measurement.
 
 use std::{
     ops::Range,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
     time::{Duration, Instant},
@@ -82,9 +84,36 @@ struct Tickets {
     next: AtomicU64,
     rows: u64,
     batch: u64,
+    /// The number of rows at the beginning that are not measured.
+    warm_up: u64,
+    /// Set by the first call after the warm-up.
+    measured_since: OnceLock<Clocks>,
+}
+
+/// A reading of the wall clock and of this process's CPU time.
+#[derive(Clone, Copy, Debug)]
+struct Clocks {
+    wall: Instant,
+    cpu_us: u64,
+}
+
+impl Clocks {
+    fn read() -> Self {
+        Clocks { wall: now(), cpu_us: cpu_us() }
+    }
 }
 
 impl Tickets {
+    fn new(load: &Load) -> Self {
+        Tickets {
+            next: AtomicU64::new(0),
+            rows: load.requests,
+            batch: load.batch as u64,
+            warm_up: load.warm_up,
+            measured_since: OnceLock::new(),
+        }
+    }
+
     fn take(&self) -> Option<Range<u64>> {
         let first = self.next.fetch_add(self.batch, Relaxed);
         (first < self.rows).then(|| first..self.rows.min(first + self.batch))
@@ -135,11 +164,12 @@ pub(super) async fn drive<W: Work>(
     mut interrupt: Interrupt,
     progress: &ProgressBar,
 ) -> Measured {
-    let tickets =
-        Arc::new(Tickets { next: AtomicU64::new(0), rows: load.requests, batch: load.batch as u64 });
-    let start = now();
-    let cpu_before = cpu_us();
+    let tickets = Arc::new(Tickets::new(load));
+    // A histogram takes about 200 KB. Allocating hundreds after the schedule has begun would delay the first
+    // calls.
+    let tallies: Vec<Tally> = (0..load.callers).map(|_| Tally::new()).collect();
 
+    let start = now();
     let pace = load.rate.map(|rows_per_s| Arc::new(Pace { start, rows_per_s, due: Semaphore::new(0) }));
     if let Some(pace) = pace.clone() {
         let tickets = Arc::clone(&tickets);
@@ -147,14 +177,14 @@ pub(super) async fn drive<W: Work>(
     }
 
     let mut callers = JoinSet::new();
-    for _ in 0..load.callers {
+    for tally in tallies {
         let caller = Caller {
             work: Arc::clone(&work),
             tickets: Arc::clone(&tickets),
             pace: pace.clone(),
             progress: progress.clone(),
         };
-        callers.spawn(caller.run());
+        callers.spawn(caller.run(tally));
     }
 
     // An interrupt only stops new calls. This future never completes, so the callers finish the calls in
@@ -171,7 +201,10 @@ pub(super) async fn drive<W: Work>(
         all = callers.join_all() => all,
         () = stop => Vec::new(),
     };
-    Measured::of(all, start.elapsed(), cpu_us() - cpu_before)
+
+    // If the run was interrupted during the warm-up, the measurement begins here, and is empty.
+    let since = tickets.measured_since.get_or_init(Clocks::read);
+    Measured::of(all, since.wall.elapsed(), cpu_us() - since.cpu_us)
 }
 
 /// The measurements of one caller.
@@ -191,8 +224,7 @@ struct Caller<W> {
 }
 
 impl<W: Work> Caller<W> {
-    async fn run(self) -> Tally {
-        let mut tally = Tally { latency: empty(), rows: 0, refused: 0, refusal: None };
+    async fn run(self, mut tally: Tally) -> Tally {
         loop {
             if let Some(pace) = &self.pace {
                 // The semaphore is closed when the run stops.
@@ -201,11 +233,18 @@ impl<W: Work> Caller<W> {
             }
 
             let Some(rows) = self.tickets.take() else { return tally };
+            let is_measured = rows.end > self.tickets.warm_up;
+            if is_measured {
+                self.tickets.measured_since.get_or_init(Clocks::read);
+            }
+
             let due = self.pace.as_ref().map_or_else(now, |pace| pace.at(rows.start));
             let row_count = rows.end - rows.start;
             let is_last = rows.end == self.tickets.rows;
             let answer = self.work.call(rows).await;
-            tally.add(row_count, due.elapsed(), answer);
+            if is_measured {
+                tally.add(row_count, due.elapsed(), answer);
+            }
             self.progress.inc(row_count);
 
             // No more permits will come, so wake the callers that still wait for one.
@@ -217,6 +256,10 @@ impl<W: Work> Caller<W> {
 }
 
 impl Tally {
+    fn new() -> Self {
+        Tally { latency: empty(), rows: 0, refused: 0, refusal: None }
+    }
+
     fn add(&mut self, row_count: u64, took: Duration, answer: Answer) {
         self.rows += row_count - answer.refused;
         self.refused += answer.refused;
@@ -266,9 +309,9 @@ mod tests {
         }
     }
 
-    async fn run(rate: Option<f64>) -> (Vec<u64>, Measured) {
+    async fn run(rate: Option<f64>, warm_up: u64) -> (Vec<u64>, Measured) {
         let work = Arc::new(Rows::default());
-        let load = Load { callers: 3, connections: 1, threads: 1, batch: 4, requests: 30, rate };
+        let load = Load { callers: 3, connections: 1, threads: 1, batch: 4, requests: 30, rate, warm_up };
         let interrupt = Interrupt::listen().expect("signals");
         let measured = drive(Arc::clone(&work), &load, interrupt, &ProgressBar::hidden()).await;
         let mut rows = work.0.lock().clone();
@@ -279,10 +322,20 @@ mod tests {
     #[tokio::test]
     async fn every_row_is_sent_once_in_either_loop() {
         for rate in [None, Some(1e6)] {
-            let (rows, measured) = run(rate).await;
+            let (rows, measured) = run(rate, 0).await;
             assert_eq!(rows, (0..30).collect::<Vec<_>>());
             assert_eq!((measured.rows, measured.refused, measured.latency.len()), (27, 3, 8));
             assert_eq!(measured.refusal, Some(Error::invalid("a seven")));
+        }
+    }
+
+    #[tokio::test]
+    async fn the_warm_up_is_sent_but_not_measured() {
+        for rate in [None, Some(1e6)] {
+            let (rows, measured) = run(rate, 10).await;
+            assert_eq!(rows, (0..30).collect::<Vec<_>>());
+            // The call with the rows 8 to 11 is measured, because it ends after the warm-up.
+            assert_eq!((measured.rows, measured.refused, measured.latency.len()), (20, 2, 6));
         }
     }
 }

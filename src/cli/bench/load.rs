@@ -27,6 +27,10 @@ pub(super) struct Load {
     /// call's scheduled time.
     #[arg(long, value_name = "ROWS/S")]
     pub(super) rate: Option<f64>,
+    /// Leave this many of the first rows out of the report. They open the connections to the other nodes,
+    /// which would otherwise count as latency.
+    #[arg(long, value_name = "ROWS", default_value_t = 0)]
+    pub(super) warm_up: u64,
 }
 
 impl Load {
@@ -40,9 +44,14 @@ impl Load {
             ("--requests", self.requests == 0),
             ("--rate", self.rate.is_some_and(|rate| !(rate > 0.0 && rate.is_finite()))),
         ];
-        match zero.iter().find(|(_, zero)| *zero) {
-            Some((name, _)) => Err(Failure::Usage(Error::invalid(format!("{name} must be above 0")))),
-            None => Ok(self.threads),
+        if let Some((name, _)) = zero.iter().find(|(_, zero)| *zero) {
+            return Err(Failure::Usage(Error::invalid(format!("{name} must be above 0"))));
         }
+
+        if self.warm_up >= self.requests {
+            let message = "--warm-up must be less than --requests, which includes it";
+            return Err(Failure::Usage(Error::invalid(message)));
+        }
+        Ok(self.threads)
     }
 }
