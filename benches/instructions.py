@@ -1,11 +1,14 @@
 """Instruction counts of scored writes, of a source and of table models, by callgrind. Unlike times, they hardly vary between runs.
 
-    python3 benches/instructions.py target/release/embergrid [BASELINE_BINARY ..] [--only REGEX] [--profiles DIRECTORY]
+    python3 benches/instructions.py target/release/embergrid [BASELINE_BINARY ..] [--only REGEX] [--profiles DIRECTORY] [--check]
 
 A write is counted in the whole process of one node with one worker, 31 partitions and no busy polling. It creates a row, after
 a warm-up that gives most cards a history. A model is counted while it computes its golden samples on the default backend. Ratios
 are to the last binary. It needs valgrind, which has AVX2 but not AVX-512. Compare only counts from one machine: on a slower one,
 timers fire more often for each row, and scores are computed in smaller batches.
+
+With `--check`, it fails if a count of the first binary exceeds that of the last by more than 3 %. That leaves out the frames of one
+row and the source, whose counts depend on timing, and the difference that rules make.
 """
 
 import argparse
@@ -39,6 +42,9 @@ columns = [{{ name = "card", type = "str" }}, {{ name = "amount", type = "f64" }
 NODE_SETTINGS = ["EMBERGRID_NODE__WORKERS=1", "EMBERGRID_NODE__PARTITIONS=31", "EMBERGRID_SERVER__BUSY_POLL_US=0"]
 #: Under valgrind, the first scores miss the default deadline.
 DEADLINE_MS = 60_000
+#: The counts that `--check` compares, and the growth that it allows.
+CHECKED = re.compile(r", frames of 64$|^model ")
+MAX_GROWTH = 0.03
 
 
 def callgrind(profile, *options):
@@ -104,12 +110,23 @@ def measure(binary, is_wanted, directory):
     return counts | {f"model {name}": model(binary, name, directory / name) for name in MODELS if is_wanted(f"model {name}")}
 
 
+def check(counts, baseline):
+    checked = list(filter(CHECKED.search, baseline))
+    if not checked:
+        raise SystemExit("--only matches no count that is checked")
+    if grown := [load for load in checked if counts[load] > baseline[load] * (1 + MAX_GROWTH)]:
+        raise SystemExit(f"these counts have grown by more than {MAX_GROWTH:.0%}: {'; '.join(grown)}")
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binaries", nargs="+", type=executable)
     parser.add_argument("--only", default="", type=re.compile, metavar="REGEX", help=f"only some of: {', '.join(WRITES)}, source, model")
     parser.add_argument("--profiles", metavar="DIRECTORY", help="keep the profiles here, for `callgrind_annotate`")
+    parser.add_argument("--check", action="store_true", help="fail if a count has grown")
     arguments = parser.parse_args()
+    if arguments.check and len(arguments.binaries) < 2:
+        parser.error("--check needs a baseline binary")
     with tempfile.TemporaryDirectory() as scratch:
         directory = Path(arguments.profiles or scratch).resolve()
         results = [measure(binary, arguments.only.search, directory / str(at)) for at, binary in enumerate(arguments.binaries)]
@@ -118,6 +135,8 @@ def main():
     for load, baseline in results[-1].items():
         cells = (f"{counts[load]:>12,} ({counts[load] / baseline:.3f})" for counts in results)
         print(f"{load:<24}", *cells)
+    if arguments.check:
+        check(results[0], results[-1])
 
 
 if __name__ == "__main__":
