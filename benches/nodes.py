@@ -2,13 +2,16 @@
 
 import argparse
 import json
+import operator
 import os
 import re
 import signal
+import statistics
 import subprocess
 import sys
 import tempfile
 import time
+import urllib.request
 from pathlib import Path
 
 from processes import free_addresses
@@ -68,9 +71,17 @@ class Cluster:
         partitions = json.loads(status.stdout)["partitions"] if status.returncode == 0 and status.stdout else None
         return partitions is not None and partitions["healthy"] == partitions["total"]
 
-    def command(self, *arguments):
-        """The command line for this cluster, with output in JSON."""
-        return list(map(str, [self.binary, "--json", "--addr", ",".join(self.addresses), *arguments]))
+    def metric(self, name):
+        """The sum of a metric over all its labels and all nodes."""
+        direct, total = urllib.request.build_opener(urllib.request.ProxyHandler({})), 0
+        for address in self.addresses:
+            with direct.open(f"http://{address}/metrics") as response:
+                total += sum(map(float, re.findall(rf"(?m)^{name}(?:{{.*}})? (\S+)$", response.read().decode())))
+        return total
+
+    def command(self, *arguments, binary=None):
+        """The command line for this cluster, with output in JSON. By default the client is the nodes' binary."""
+        return list(map(str, [binary or self.binary, "--json", "--addr", ",".join(self.addresses), *arguments]))
 
     def run(self, *arguments, prefix=()):
         """Runs a command, and returns its output."""
@@ -94,6 +105,13 @@ class Cluster:
         self.run("binding", "apply", binding)
 
 
+def simulated_cores(cores, stack):
+    """A `prefix` for nodes that start the threads of a machine with so many cores. The threads still share the real cores."""
+    library = Path(stack.enter_context(tempfile.TemporaryDirectory())) / "cores.so"
+    subprocess.run(["cc", "-std=c23", "-shared", "-fPIC", f"-DCORES={cores}", "-o", library, ROOT / "benches/cores.c"], check=True)
+    return ["env", f"LD_PRELOAD={library}"]
+
+
 def executable(path):
     if not (os.path.isfile(path) and os.access(path, os.X_OK)):
         raise argparse.ArgumentTypeError(f"{path} is not an executable file")
@@ -104,6 +122,15 @@ def positive(text):
     if int(text) < 1:
         raise argparse.ArgumentTypeError("must be at least 1")
     return int(text)
+
+
+def ratio(ours, baseline):
+    """The median of the ratios within the rounds, with its quartiles."""
+    ratios = list(map(operator.truediv, ours, baseline))
+    if len(ratios) == 1:
+        return f"{ratios[0]:.2f}x"
+    low, median, high = statistics.quantiles(ratios, method="inclusive")
+    return f"{median:.2f}x ({low:.2f} to {high:.2f})"
 
 
 def comparison_parser(description, rounds):

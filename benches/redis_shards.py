@@ -40,9 +40,12 @@ class RedisShards:
 
     def __init__(self, shards, copies, durability, round_size, stack):
         self.pids, self.connections, self.replicas, self.round_size = [], [], copies - 1, round_size
+        #: The ports of the primaries.
+        self.ports = []
         ports = (address.split(":")[1] for address in free_addresses(shards * copies))
         for primary in ports:
             self.start(primary, PERSISTENCE[durability], stack)
+            self.ports.append(primary)
             connection = stack.enter_context(connect(primary))
             self.connections.append((connection, stack.enter_context(connection.makefile("rb"))))
             for replica in itertools.islice(ports, self.replicas):

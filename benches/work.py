@@ -1,14 +1,15 @@
-"""The work that a write costs the nodes and the client: CPU time, context switches, system calls and packets.
+"""The work that a write costs the nodes and the client: CPU time, context switches, system calls, messages and packets.
 
     python3 benches/work.py target/release/embergrid [BASELINE_BINARY ..] [--rounds 15] [--only REGEX] [--syscalls] [--redis]
 
 The counts vary by a few percent between runs, and are taken once, with the nodes of one binary at a time. CPU time varies
 nearly as much as throughput, so for these two the nodes of all binaries stay up, and alternate in short runs. The result is the
 median of the rounds, and that of their ratios to the last binary, with its quartiles. With `--redis`, as many Redis primaries as nodes, with
-as many copies, run the sets in turn too, and a further line has their figure and each binary's ratio to it.
+as many copies and connections, run the sets and the scored writes in turn too, and a further line has their figure and each binary's
+ratio to it. For a scored write they store the packed features and the score, and nothing runs the model.
 For idle nodes, 10,000 us of CPU time are 1 % of a core.
 
-It needs Linux, `wrk` and an idle machine, as the kernel counts packets for all processes together. `--syscalls` needs `perf` and the
+It needs Linux, `wrk`, `cc` and an idle machine, as the kernel counts packets for all processes together. `--syscalls` needs `perf` and the
 right to use tracepoints. It repeats each load, because tracing takes time.
 
 One UDP send may carry several datagrams. "Client" is the whole process of `wrk`, or of `embergrid bench`, which for payments parses
@@ -18,7 +19,6 @@ Variables EMBERGRID_* reach all binaries, and their names are printed.
 
 import contextlib
 import itertools
-import operator
 import os
 import re
 import resource
@@ -32,9 +32,10 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from http_rows import Wrk
-from nodes import Cluster, comparison_parser
+from nodes import Cluster, comparison_parser, ratio, simulated_cores
 from payment_maps import serve_payments
 from processes import cpu_seconds
+from redis_client import RedisClient
 from redis_shards import RedisShards
 
 WARM_UP_RUNS = 2
@@ -42,6 +43,7 @@ WARM_UP_RUNS = 2
 WARM_UP_SETS = 1_200_000
 #: The deadline of a score outlasts the stalls of a virtual machine.
 DEADLINE_MS = 5_000
+MESSAGES = "embergrid_peer_messages_sent_total"
 REPORTED = {"ops_per_s": "rows a second", "p50_us": "median latency, us"}
 
 
@@ -56,6 +58,10 @@ class Load:
     size: int
     callers: int = 50
     batch: int = 1
+    #: The connections to each node. Each call takes one of them, by the hash of its key.
+    connections: int = 1
+    #: The nodes start the threads of a machine with so many cores; 0 for those of this machine.
+    cores: int = 0
     durability: str = "off"
     copies: int = 2
     #: Rows a second, whatever the replies do; 0 for callers that wait.
@@ -83,6 +89,11 @@ LOADS = [
     Load("payments, two copies, batches of 16", "payments", nodes=3, size=20_000, batch=16),
     Load("scored, one node, batches of 64", "scored", nodes=1, size=60_000, batch=64),
     Load("scored, two copies, batches of 64", "scored", nodes=3, size=30_000, batch=64),
+    Load("scored, two copies, one by one", "scored", nodes=3, size=20_000),
+    Load("scored, two copies, 50 connections", "scored", nodes=3, size=20_000, connections=50),
+    Load("scored, two copies, threads of eight cores", "scored", nodes=3, size=20_000, cores=8),
+    Load("scored, two copies, 1,000 a second", "scored", nodes=3, size=2_000, rate=1_000),
+    Load("scored, two copies, 10,000 a second", "scored", nodes=3, size=10_000, rate=10_000),
     Load("HTTP, one scored row a request", "http", nodes=1, size=1),
     Load("two copies, batches of 16, growing logs", "sets", nodes=3, size=100_000, batch=16, is_growing=True),
     Load("payments with context, two copies, one by one", "payments", nodes=3, size=6_000, parts=("rolling", "context")),
@@ -94,7 +105,8 @@ class Writer:
     """Runs a load on a new cluster, up to `runs` times after a warm-up."""
 
     def __init__(self, binary, load, runs, stack):
-        self.cluster, self.load = Cluster(binary, load.nodes, load.durability, stack, load.copies), load
+        prefix = simulated_cores(load.cores, stack) if load.cores else ()
+        self.cluster, self.load = Cluster(binary, load.nodes, load.durability, stack, load.copies, prefix=prefix), load
         self.files = None
         if load.kind == "payments":
             self.files = iter(serve_payments(self.cluster, load.parts, [load.size] * (WARM_UP_RUNS + runs), DEADLINE_MS))
@@ -120,7 +132,7 @@ class Writer:
             report = self.wrk.run(load.size, prefix)
         else:
             verb = ["score", "--map", "payments", "--key", "id", "--rows", next(self.files)] if self.files else ["set"]
-            options = ["--callers", load.callers, "--batch", load.batch, "--requests", load.size]
+            options = ["--callers", load.callers, "--connections", load.connections, "--batch", load.batch, "--requests", load.size]
             options += ["--rate", load.rate] if load.rate else []
             report = self.cluster.bench(*verb, *options, prefix=prefix) | {"rows": load.size}
         if report["errors"]:
@@ -129,16 +141,22 @@ class Writer:
 
 
 class RedisWriter:
-    """Runs a load of sets on new Redis servers."""
+    """Runs a load on new Redis servers. The 30 features and the score of a scored write take about the 128 bytes of a set."""
 
     def __init__(self, load, stack):
         self.cluster = RedisShards(load.nodes, min(load.nodes, load.copies), load.durability, load.callers * load.batch, stack)
         self.load = load
+        # Rounds that are encoded in advance need callers that share their connections, and wait for their replies.
+        self.client = RedisClient(self.cluster, load.connections, stack) if load.rate or load.connections > 1 else None
         for _ in range(WARM_UP_RUNS):
             self.run()
 
     def run(self):
-        return self.cluster.run(self.load.size)
+        load = self.load
+        if not self.client:
+            return self.cluster.run(load.size)
+        keys = range(load.size)
+        return self.client.write_at_rate(keys, load.rate) if load.rate else self.client.write_from_callers(keys, load.callers)
 
 
 def measure(writer, read):
@@ -198,7 +216,12 @@ def system_calls(writer):
 def count_alone(binary, load, with_system_calls):
     with contextlib.ExitStack() as stack:
         writer = Writer(binary, load, 1 + with_system_calls, stack)
-        return measure(writer, counts)[0] | (system_calls(writer) if with_system_calls else {})
+        # The metrics are read outside of the other counts, to which reading them would add.
+        messages_before = writer.cluster.metric(MESSAGES)
+        figures, report = measure(writer, counts)
+        if load.nodes > 1:
+            figures["messages between nodes"] = (writer.cluster.metric(MESSAGES) - messages_before) / report["rows"]
+        return figures | (system_calls(writer) if with_system_calls else {})
 
 
 def time_in_turns(binaries, load, rounds, with_redis):
@@ -210,14 +233,6 @@ def time_in_turns(binaries, load, rounds, with_redis):
             step = -1 if number % 2 else 1
             measured = [measure(writer, times) for writer in writers[::step]]
             yield [figures | {name: report[key] for key, name in REPORTED.items() if key in report} for figures, report in measured[::step]]
-
-
-def ratio(ours, baseline):
-    ratios = list(map(operator.truediv, ours, baseline))
-    if len(ratios) == 1:
-        return f"{ratios[0]:.2f}x"
-    low, median, high = statistics.quantiles(ratios, method="inclusive")
-    return f"{median:.2f}x ({low:.2f} to {high:.2f})"
 
 
 def cell(series):
@@ -255,7 +270,7 @@ def main():
         print("set in the environment:", *inherited)
     for load in loads:
         print(f"\n{load.name}")
-        with_redis = arguments.redis and load.kind == "sets" and not load.rate
+        with_redis = arguments.redis and load.kind in ("sets", "scored")
         print_figures(load, list(time_in_turns(arguments.binaries, load, arguments.rounds, with_redis)), with_redis)
         print_figures(load, [[count_alone(binary, load, arguments.syscalls) for binary in arguments.binaries]])
 
