@@ -1,4 +1,4 @@
-"""Instruction counts of scored writes, of a source and of table models, by callgrind. Unlike times, they hardly vary between runs.
+"""Instruction counts of scored writes, of a source and of table models, by callgrind.
 
     python3 benches/instructions.py target/release/embergrid [BASELINE_BINARY ..] [--only REGEX] [--profiles DIRECTORY] [--check]
 
@@ -7,8 +7,9 @@ a warm-up that gives most cards a history. A model is counted while it computes 
 are to the last binary. It needs valgrind, which has AVX2 but not AVX-512. Compare only counts from one machine: on a slower one,
 timers fire more often for each row, and scores are computed in smaller batches.
 
-With `--check`, it fails if a count of the first binary exceeds that of the last by more than 3 %. That leaves out the frames of one
-row and the source, whose counts depend on timing, and the difference that rules make.
+For that reason the count of a whole node also varies by several percent between runs. So frames of 64 have a second count, of the
+work in the partitions alone, which hardly depends on timing. With `--check`, the script fails if such a count, or that of a model,
+is more than 3 % higher for the first binary than for the last.
 """
 
 import argparse
@@ -43,7 +44,7 @@ NODE_SETTINGS = ["EMBERGRID_NODE__WORKERS=1", "EMBERGRID_NODE__PARTITIONS=31", "
 #: Under valgrind, the first scores miss the default deadline.
 DEADLINE_MS = 60_000
 #: The counts that `--check` compares, and the growth that it allows.
-CHECKED = re.compile(r", frames of 64$|^model ")
+CHECKED = re.compile(r", in partitions$|^model ")
 MAX_GROWTH = 0.03
 
 
@@ -58,8 +59,25 @@ def total(profile):
     return instructions
 
 
+def in_partitions(profile):
+    """The instructions of `Core::dispatch` and all that it calls: the stages of a write, the log and the store."""
+    command = ["callgrind_annotate", "--inclusive=yes", "--threshold=100", "--auto=no", profile]
+    functions = subprocess.run(command, check=True, capture_output=True, text=True).stdout
+    found = re.search(r"^ *([\d,]+) .*::partition::core::Core>::dispatch ", functions, re.MULTILINE)
+    if not found:
+        raise SystemExit(f"{profile} has no `Core::dispatch`: was it renamed or inlined?")
+    return int(found[1].replace(",", ""))
+
+
 def control(cluster, action):
     subprocess.run(["callgrind_control", action, str(cluster.pids[0])], check=True, capture_output=True)
+
+
+def start_counting(cluster):
+    """Valgrind now translates all code again, which can take longer than a client waits for its first answer."""
+    control(cluster, "--instr=on")
+    cluster.wait_until_healthy()
+    control(cluster, "--zero")
 
 
 def writes(binary, name, profile):
@@ -68,12 +86,14 @@ def writes(binary, name, profile):
         cluster = Cluster(binary, 1, "off", stack, prefix=["env", *NODE_SETTINGS, *callgrind(profile, "--instr-atstart=no")])
         warm_up, *files = serve_payments(cluster, WRITES[name], [WARM_UP_ROWS, *FRAMES.values()], DEADLINE_MS)
         write_payments(cluster, warm_up, WARM_UP_ROWS, 64)
-        control(cluster, "--instr=on")
+        start_counting(cluster)
         for dump, (file, (batch, rows)) in enumerate(zip(files, FRAMES.items()), start=1):
             control(cluster, "--zero")
             write_payments(cluster, file, rows, batch)
             control(cluster, "--dump")
             yield f"{name}, frames of {batch}", total(f"{profile}.{dump}") // rows
+            if batch == 64:
+                yield f"{name}, in partitions", in_partitions(f"{profile}.{dump}") // rows
 
 
 def source(binary, profile):
@@ -86,7 +106,7 @@ def source(binary, profile):
         cluster.run("apply", "--file", files / "source.toml")
         rows = ({"id": at, "card": f"c-{at % 999}", "amount": at / 4, "time": 1_790_000_000_000 + at} for at in range(SOURCE_ROWS))
         (files / "orders").write_text("".join(json.dumps(row) + "\n" for row in rows))
-        control(cluster, "--instr=on")
+        start_counting(cluster)
         (files / "orders").rename(files / "orders.jsonl")
         while json.loads(cluster.run("connector", "show", "in"))["status"]["records"] < SOURCE_ROWS:
             time.sleep(1)

@@ -45,11 +45,11 @@ class Cluster:
             node = stack.enter_context(subprocess.Popen(command, env=environment, stdout=log, stderr=log))
             stack.callback(node.kill)
             logs[node] = Path(log.name)
-        self.nodes, self.pids = list(logs), [node.pid for node in logs]
-        self.wait_until_healthy(logs)
+        self.logs, self.nodes, self.pids = logs, list(logs), [node.pid for node in logs]
+        self.wait_until_healthy()
 
-    def wait_until_healthy(self, logs):
-        deadline = time.monotonic() + START_SECONDS
+    def wait_until_healthy(self):
+        deadline, logs = time.monotonic() + START_SECONDS, self.logs
         while not all(map(self.sees_all_copies, self.addresses)):
             for node, log in logs.items():
                 if node.poll() is not None:
