@@ -77,6 +77,61 @@ async fn lookups_and_groups_continue_over_many_slices_and_pages() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_partition_that_does_not_fit_into_a_page_counts_once() {
+    const ROWS: i64 = 600;
+    let cluster = Cluster::found_with(2, Options { partition_count: 3, ..options() }).await;
+    let client = cluster.client(0).await;
+    // The groups of a partition take about 2 MB, so a page overflows in table order and is read again.
+    cards(&client, ROWS, &"n".repeat(10_000)).await;
+
+    let statement = "SELECT id, count(*) AS n FROM cards GROUP BY id, note ORDER BY id";
+    let expected = Value::from_iter((0..ROWS).map(|id| json!({"id": id, "n": 1})));
+    assert_eq!(rows(&client, statement).await, expected);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_query_that_groups_fails_on_the_first_row_in_scan_order() {
+    let cluster = Cluster::found_with(1, Options { partition_count: 1, ..options() }).await;
+    let client = cluster.client(0).await;
+    cards(&client, 200, "").await;
+
+    let failure = async |statement| {
+        let rows = soon(async { client.sql(statement).await?.all::<Value>().await }).await;
+        rows.unwrap_err().to_string()
+    };
+    let of_rows = failure("SELECT id FROM cards WHERE 1 / (card / 20) > 0").await;
+    assert!(of_rows.contains("divided by zero"), "{of_rows}");
+    assert_eq!(failure("SELECT count(*) FROM cards WHERE 1 / (card / 20) > 0").await, of_rows);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lasting_rows_count_once_while_others_are_written() {
+    const ROWS: i64 = 1_000;
+    let cluster = Cluster::found_with(2, Options { partition_count: 3, ..options() }).await;
+    let client = cluster.client(0).await;
+    let map = cards(&client, ROWS, "old").await;
+
+    // Each round adds rows, so that the tables grow, and replaces as many of the lasting ones.
+    for round in 1..=20 {
+        let added = (0..200).map(|at| ROWS + 200 * round + at);
+        let replaced = (0..200).map(|at| (200 * round + at) % ROWS);
+        let written = added.chain(replaced).map(|id| (id, json!({"card": id % 20, "note": "newer"})));
+        let (puts, counted, selected) = tokio::join!(
+            map.put_all(written),
+            rows(&client, "SELECT count(*) AS n, sum(id) AS ids FROM cards WHERE id < 1000"),
+            rows(&client, "SELECT id FROM cards WHERE id < 1000 AND card + 0 = 7"),
+        );
+
+        assert!(puts.unwrap().iter().all(Result::is_ok));
+        assert_eq!(counted, json!([{"n": ROWS, "ids": (0..ROWS).sum::<i64>()}]));
+        let mut ids =
+            Vec::from_iter(selected.as_array().unwrap().iter().map(|row| row["id"].as_i64().unwrap()));
+        ids.sort_unstable();
+        assert_eq!(ids, Vec::from_iter((7..ROWS).step_by(20)));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn each_row_comes_once_though_a_node_dies_and_the_map_gains_a_column() {
     const ROWS: i64 = 1_200;
     let mut cluster =

@@ -3,12 +3,17 @@
 //! A filter may outlive the schema that it was compiled for. It can read the rows of all earlier schemas of
 //! its map, but fails on a row of a later one, and must then be [upgraded](RowFilter::upgrade).
 //!
+//! A [`RowFilter`] interprets the condition for one row. A scan first passes its rows through a
+//! [`BatchFilter`], which evaluates up to 64 at a time.
+//!
 //! The work of expressions is measured in *steps*, and charged to a [`StepBudget`] of the caller.
 
+mod batch;
 mod equalities;
 
 use std::sync::Arc;
 
+pub use batch::{BatchFilter, Matches};
 use embergrid_base::row::{RowRef, Schema};
 use embergrid_catalog::Map;
 use embergrid_definitions::expr::{Predicate, RowInput, StepBudget};

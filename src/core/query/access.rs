@@ -13,7 +13,7 @@ use embergrid_catalog::Map;
 use embergrid_definitions::expr::{Predicate, Value};
 use embergrid_types::{Key, KeyKind, KeyRef, PartitionId};
 
-use crate::store::{Record, TableReader};
+use crate::store::{Record, TableReader, TableScan};
 
 /// Keys by their partitions.
 type Keys = BTreeMap<PartitionId, BTreeSet<Key>>;
@@ -30,6 +30,14 @@ pub enum Access {
     /// The rows with these keys, in a map without an affinity column. A client may still have given such a
     /// key any affinity, so every partition is asked, and one that holds keys with an affinity is scanned.
     BareKeys(Keys),
+}
+
+/// The candidate rows of one partition.
+pub enum Rows {
+    /// The rows that were found by their keys or by the index.
+    Found(Vec<Record>),
+    /// All rows of the partition, which are yet to be read.
+    All(TableScan),
 }
 
 impl Access {
@@ -84,19 +92,21 @@ impl Access {
 
     /// The candidate rows of one partition, each once. Returns `None` if a scan or the index gives more than
     /// about `max_rows`.
-    pub fn read(&self, partition: PartitionId, table: &TableReader, max_rows: usize) -> Option<Vec<Record>> {
-        let find_rows = |keys: &Keys| -> Vec<Record> {
-            keys_in(keys, partition).filter_map(|key| table.find(key.packed())).collect()
+    pub fn read(&self, partition: PartitionId, table: &TableReader, max_rows: usize) -> Option<Rows> {
+        let find_rows = |keys: &Keys| {
+            Rows::Found(keys_in(keys, partition).filter_map(|key| table.find(key.packed())).collect())
         };
         match self {
             Access::Rows(keys) => Some(find_rows(keys)),
             Access::BareKeys(keys) if !table.has_affinities() => Some(find_rows(keys)),
             Access::Entities(keys) if let Some(index) = table.index() => {
-                index.rows_of(keys_in(keys, partition).filter_map(Key::affinity), max_rows)
+                index.rows_of(keys_in(keys, partition).filter_map(Key::affinity), max_rows).map(Rows::Found)
             }
             // All other cases scan the partition.
-            _ if table.row_count() > max_rows => None,
-            _ => Some(table.rows()),
+            _ => {
+                let scan = table.scan();
+                (scan.expected_rows() <= max_rows).then_some(Rows::All(scan))
+            }
         }
     }
 }

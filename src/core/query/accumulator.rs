@@ -130,12 +130,13 @@ impl Accumulator {
 
     /// Adds a value, which is not NaN. Nulls are skipped. `sort_key` is the value's place in the order of the
     /// aggregate, if that has one.
-    #[inline]
+    ///
+    /// Counts and sums take a few instructions, so they are inlined into the loop over a batch.
+    #[inline(always)]
     pub(super) fn add(&mut self, value: Scalar<'_>, sort_key: &[u8]) -> Result<()> {
         match (self, value) {
             (_, Scalar::Null) => {}
             (Accumulator::Count(count), _) => *count += 1,
-            (Accumulator::Distinct(set), _) => set.insert(encode(value)),
             (Accumulator::Ints { sum, count }, Scalar::I64(term)) => {
                 sum.add(term);
                 *count += 1;
@@ -144,6 +145,15 @@ impl Accumulator {
                 sum.add(term);
                 *count += 1;
             }
+            (this, value) => return this.add_to_other(value, sort_key),
+        }
+        Ok(())
+    }
+
+    /// Adds a value that is not null to an aggregate that is neither a count nor a sum.
+    fn add_to_other(&mut self, value: Scalar<'_>, sort_key: &[u8]) -> Result<()> {
+        match (self, value) {
+            (Accumulator::Distinct(set), _) => set.insert(encode(value)),
             (Accumulator::Extreme { best, is_max }, _) => {
                 let better = if *is_max { Ordering::Greater } else { Ordering::Less };
                 if best.is_empty() || compare(value, best)? == better {

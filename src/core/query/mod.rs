@@ -1,8 +1,8 @@
 //! PURE: the execution of a `SELECT` over one map, as two-phase aggregation.
 //!
 //! 1. The [`Access`] path names the partitions, and reads the candidate rows of each.
-//! 2. A [`ScanCursor`] puts them in an order that all replicas share, so that a scan can continue at another
-//!    primary.
+//! 2. A scan filters them in batches. If a page may end within the partition, a [`ScanCursor`] puts the
+//!    matching rows in an order that all replicas share, so that the scan can continue at another primary.
 //! 3. On a primary, the [`Plan`] filters rows into a [`Partial`] result of bounded size: rows, the top rows,
 //!    or groups. If the query calls `predict`, the caller scores the rows that pass the filter with each
 //!    [`Predictor`], and adds them as [`Candidate`]s.
@@ -34,7 +34,7 @@ mod sum;
 mod tests;
 mod values;
 
-pub use access::Access;
+pub use access::{Access, Rows};
 pub use batch::Batch;
 pub use context::{Arguments, Context, model_reference};
 pub use cursor::ScanCursor;

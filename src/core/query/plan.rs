@@ -3,6 +3,9 @@
 //! For most queries, the caller passes each row to [`Plan::add`]. That tests the `WHERE` condition, and then
 //! projects the row, sorts it or adds it to its group.
 //!
+//! A scan for groups or for the top rows first offers whole batches to [`Plan::add_batch`], which uses up
+//! most rows. Only the others reach [`Plan::add`].
+//!
 //! A query that calls `predict` for each row needs more calls, because models run in batches and outside this
 //! module. The caller collects the rows that [match](Plan::matches), runs each [`Predictor`] on them, and
 //! passes the rows with their predictions to [`Plan::add_candidate`].
@@ -18,20 +21,21 @@ use std::{collections::VecDeque, sync::Arc};
 use embergrid_base::row::Schema;
 use embergrid_catalog::Map;
 use embergrid_definitions::expr::{
-    Attachment, Expr, ParsedSelect, RowInput, Scope, Select, SelectContext, Staged, StepBudget, Value,
+    AggregateFunction, Attachment, Expr, LaneMask, ParsedSelect, RowInput, Scope, Select, SelectContext,
+    Staged, StepBudget, Value,
 };
 use embergrid_types::{Error, Key, KeyRef, Result};
 use serde::{Deserialize, Serialize};
 
 use super::{
     Arguments, Batch, Context, Predictor,
-    groups::PartialGroups,
+    groups::{self, PartialGroups},
     sorter::{Sorter, TieBreak},
     values::project,
 };
 use crate::{
     binding::{Compiled, Scores},
-    filter::scanned_source,
+    filter::{Matches, scanned_source},
     store::Record,
 };
 
@@ -175,6 +179,49 @@ impl Plan {
     /// Whether the query must see all rows before it returns any: it groups or sorts.
     pub fn is_blocking(&self) -> bool {
         self.select.grouping.is_some() || !self.select.order.is_empty()
+    }
+
+    /// Whether a primary may add the rows of a partition in the order of its own table.
+    ///
+    /// A query that returns rows as it finds them, or that scores them, ends its pages anywhere in a
+    /// partition, and needs an order in which to continue. A variance and an approximate quantile depend on
+    /// the order of their values, and should not differ from one replica to the next.
+    pub fn takes_any_order(&self) -> bool {
+        let mut aggregates = self.select.grouping.iter().flat_map(|grouping| &grouping.aggregates);
+        let depends_on_order = aggregates.any(|aggregate| {
+            matches!(
+                aggregate.function,
+                AggregateFunction::Variance { .. } | AggregateFunction::ApproxQuantile(_)
+            )
+        });
+        self.is_blocking() && self.predictors().next().is_none() && !depends_on_order
+    }
+
+    /// The values that [`add_batch`](Self::add_batch) needs of each row. Returns `None` if the plan takes its
+    /// rows only one by one.
+    pub fn batch_values(&self) -> Option<Vec<&Expr>> {
+        let select = &*self.select;
+        if !self.attachments.is_empty() {
+            return None;
+        }
+        match &select.grouping {
+            Some(grouping) => groups::batch_values(grouping),
+            None if select.order.is_empty() || select.limit.is_none() => None,
+            None => Some(select.order.iter().map(|(term, _)| term).collect()),
+        }
+    }
+
+    /// Uses up the rows of a batch that take little work: adds those whose groups exist, or drops those that
+    /// cannot be among the top rows. Returns their lanes. The other rows must be passed to
+    /// [`add`](Self::add). The batch must have the [`batch_values`](Self::batch_values).
+    ///
+    /// # Errors
+    /// `internal` if the batch is of another plan.
+    pub fn add_batch(&self, partial: &mut Partial, batch: &Matches<'_>) -> Result<LaneMask> {
+        match &self.select.grouping {
+            Some(grouping) => partial.groups.add_batch(grouping, batch.evaluation),
+            None => partial.sorted.beyond_limit(&self.select, batch),
+        }
     }
 
     /// Adds a row to `partial`, if it satisfies the condition. The plan must have no predictors.

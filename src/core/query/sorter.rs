@@ -13,11 +13,12 @@
 use std::collections::BTreeMap;
 
 use embergrid_base::row::Scalar;
-use embergrid_definitions::expr::{Direction, RowInput, Select, Value};
+use embergrid_definitions::expr::{Direction, LaneMask, RowInput, Select, Value};
 use embergrid_types::{KeyRef, Result, affinity_of};
 use serde::{Deserialize, Serialize};
 
-use super::values::{project, with_normalized};
+use super::values::{normalized, project, with_normalized};
+use crate::filter::Matches;
 
 /// The memory of a row beyond its bytes and its key: its share of a tree node, and the allocator's rounding.
 const ENTRY_BYTES: usize = 96;
@@ -124,6 +125,39 @@ impl Sorter {
         }
         row_input.steps().spend(INSERT_STEPS);
         Ok(())
+    }
+
+    /// Returns the lanes of the matching rows of a batch that sort after the last row up to the limit, and so
+    /// need not be added. The batch has the values of the terms of `ORDER BY`.
+    pub(super) fn beyond_limit(&mut self, select: &Select, batch: &Matches<'_>) -> Result<LaneMask> {
+        let mut beyond = LaneMask::default();
+        let Some(((last, _), _)) = self.rows.last_key_value() else { return Ok(beyond) };
+        if select.rows_needed() != Some(self.rows.len() as u64) {
+            return Ok(beyond);
+        }
+
+        let key = &mut self.key;
+        for lane in batch.evaluation.matching {
+            // A row's key is built only as far as it ties with the last one. So the first term, such as a
+            // distance, decides for most rows.
+            key.clear();
+            let mut is_tied = true;
+            for (index, (_, direction)) in select.order.iter().enumerate() {
+                push_key(key, normalized(batch.evaluation.values(index).get(lane)).into(), *direction);
+                is_tied = last.starts_with(key);
+                if !is_tied {
+                    break;
+                }
+            }
+            if is_tied {
+                TieBreak::Row(batch.rows[lane].key()).push_to(key)?;
+            }
+
+            if **key >= **last {
+                beyond.insert(lane);
+            }
+        }
+        Ok(beyond)
     }
 
     /// Adds the rows of another sorter, and keeps at most `limit`.

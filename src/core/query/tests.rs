@@ -3,14 +3,17 @@
 use std::collections::BTreeSet;
 
 use embergrid_api::resource::map::MapSpec;
-use embergrid_base::row::{Builder, Column, Kind, Parameter, Parameters, Scalar, tuple};
+use embergrid_base::row::{Builder, Column, Kind, Parameter, Parameters, Scalar, VectorRef, tuple};
 use embergrid_catalog::{Map, MapKind};
 use embergrid_definitions::expr::{Staged, Statement, StepBudget};
 use embergrid_types::{Class, Epoch, Error, JoinId, Key, KeyRef, MapId, PartitionId, Result, SchemaId};
 use proptest::prelude::*;
 
 use super::*;
-use crate::store::{Record, Writer};
+use crate::{
+    filter::BatchFilter,
+    store::{Record, TableReader, Writer},
+};
 
 const MAP: MapId = MapId(1);
 
@@ -95,11 +98,19 @@ fn run(text: &str, page_rows: usize) -> Result<String> {
 /// Runs a query on rows that arrive in this order.
 fn run_on(map: &Map, rows: &[Record], text: &str, page_rows: usize) -> Result<String> {
     let plan = plan(map, text)?;
-    let mut merger = Merger::new(plan.clone().into());
-    let mut batches = Vec::new();
+    let mut partials = Vec::new();
     for page in rows.chunks(page_rows) {
         let mut partial = Partial::default();
         page.iter().try_for_each(|row| plan.add(&mut partial, row, &StepBudget::for_row()))?;
+        partials.push(partial);
+    }
+    merged(&plan, partials)
+}
+
+fn merged(plan: &Plan, partials: Vec<Partial>) -> Result<String> {
+    let mut merger = Merger::new(plan.clone().into());
+    let mut batches = Vec::new();
+    for partial in partials {
         batches.push(merger.merge(partial)?);
     }
     while !merger.is_empty() {
@@ -390,8 +401,11 @@ fn put(store: &mut Writer, key: &Key, value: u8) {
 }
 
 fn cursor(store: &Writer, access: &Access, after: Option<&Key>) -> ScanCursor {
-    let rows = store.reader().read_table(MAP, |table| access.read(PartitionId(0), table, usize::MAX), || 0);
-    ScanCursor::new(rows.unwrap().unwrap(), after)
+    let read = |table: &TableReader| match access.read(PartitionId(0), table, usize::MAX).unwrap() {
+        Rows::Found(rows) => rows,
+        Rows::All(_) => table.rows(),
+    };
+    ScanCursor::new(store.reader().read_table(MAP, read, || 0).unwrap(), after)
 }
 
 fn key_of(row: &Record) -> Key {
@@ -423,6 +437,181 @@ fn the_index_finds_each_row_of_a_large_entity_once() {
     (0..1_024).for_each(|id| put(&mut store, &Key::new(KeyRef::I64(id), entity.affinity()).unwrap(), 0));
     let access = Access::Entities([(PartitionId(0), [entity].into())].into());
     assert!(cursor(&store, &access, None).eq(cursor(&store, &Access::Scan, None)));
+}
+
+/// The values of the columns `card`, `x`, `n` and `v`.
+type Values<'a> = (&'a str, Option<f32>, i64, Option<[f32; 2]>);
+
+fn store_of<'a>(map: &Map, seed: u64, rows: impl IntoIterator<Item = Values<'a>>) -> Writer {
+    let mut store = store(seed);
+    for (id, (card, x, n, v)) in (0..).zip(rows) {
+        let vector = v.map(|elements| elements.map(f32::to_le_bytes));
+        let vector = vector.as_ref().map(|bytes| VectorRef::from_le_bytes(bytes.as_flattened()));
+
+        let mut row = Builder::new(map.schema().unwrap());
+        row.set(0, Scalar::Str(card)).unwrap();
+        row.set(1, x.map_or(Scalar::Null, Scalar::F32)).unwrap();
+        row.set(2, Scalar::I64(n)).unwrap();
+        row.set(3, vector.map_or(Scalar::Null, Scalar::Vector)).unwrap();
+
+        let key = Key::from(id);
+        store.put(MAP, store.hash(key.packed()), Record::of(key.packed(), &row.finish().unwrap()));
+    }
+    store
+}
+
+/// Runs a query as a primary does in table order. Returns its result, and the number of rows that the
+/// interpreter has got.
+fn run_in_batches(map: &Map, store: &Writer, text: &str) -> Result<(String, usize)> {
+    let plan = plan(map, text)?;
+    let mut filter =
+        BatchFilter::new(map.schema(), plan.select().filter.as_ref(), plan.batch_values().as_deref());
+    let mut scan = store.reader().read_table(MAP, TableReader::scan, || 0).unwrap();
+
+    let mut partial = Partial::default();
+    let mut interpreted = 0;
+    while !scan.is_finished() {
+        let mut unsettled = Vec::new();
+        filter.next_batch(&mut scan, &mut unsettled, &mut |batch| plan.add_batch(&mut partial, batch))?;
+        unsettled.iter().try_for_each(|row| plan.add(&mut partial, row, &StepBudget::for_row()))?;
+        interpreted += unsettled.len();
+    }
+    Ok((merged(&plan, vec![partial])?, interpreted))
+}
+
+/// Runs a query with the interpreter alone, in scan order.
+fn run_by_rows(map: &Map, store: &Writer, text: &str) -> Result<String> {
+    run_on(map, &Vec::from_iter(cursor(store, &Access::Scan, None)), text, usize::MAX)
+}
+
+#[test]
+fn batches_leave_few_rows_to_the_interpreter() {
+    let map = map("");
+    let row = |id: i64| (["a", "b"][id as usize % 2], Some(id as f32), id % 10, Some([1.0, id as f32]));
+    let store = store_of(&map, 1, (0..5_000).map(row));
+    for (text, most) in [
+        ("SELECT n, count(*), sum(x) FROM m GROUP BY n", 200),
+        ("SELECT card, n, min(x), max(card), avg(id) FROM m WHERE x > 7 GROUP BY card, n", 200),
+        ("SELECT count(*) FROM m WHERE card LIKE 'a%'", 64),
+        ("SELECT id FROM m ORDER BY l2_distance(v, [1, 77]) LIMIT 10", 250),
+        ("SELECT id FROM m ORDER BY card LIMIT 10", 250),
+        ("SELECT median(x) FROM m WHERE n = 3", 500),
+        ("SELECT * FROM m WHERE x = 17", 1),
+    ] {
+        let (result, interpreted) = run_in_batches(&map, &store, text).unwrap();
+        assert_eq!(Ok(result), run_by_rows(&map, &store, text), "{text}");
+        assert!(interpreted <= most, "{text}: {interpreted}");
+    }
+}
+
+#[test]
+fn rows_that_exceed_the_budget_of_a_batch_are_interpreted() {
+    let map = map("");
+    let text = "SELECT count(*) FROM m WHERE upper(card) LIKE '%A'";
+    for (bytes, rows, expected) in [(1_000, 400, 1..100), (30_000, 20, 20..21)] {
+        let card = "a".repeat(bytes);
+        let store = store_of(&map, 1, (0..rows).map(|_| (&*card, None, 0, None)));
+        let (result, interpreted) = run_in_batches(&map, &store, text).unwrap();
+        assert_eq!(result, rows.to_string());
+        assert!(expected.contains(&interpreted), "{bytes}: {interpreted}");
+    }
+}
+
+fn values() -> impl Strategy<Value = Values<'static>> {
+    let float = || prop::sample::select(&[0.0, -0.0, 0.5, 2.0, -7.25, f32::INFINITY, f32::NAN]);
+    let card = prop::sample::select(&["", "a", "a\0", "b", "four", "7"]);
+    let n = prop_oneof![200 => -2..5_i64, 1 => Just(i64::MAX), 1 => Just(i64::MIN)];
+    let element = || prop::sample::select(&[0.0, 1.0, -2.5]);
+    (card, prop::option::of(float()), n, prop::option::of([element(), element()]))
+}
+
+/// A query whose result has one order. Some fail on some rows.
+fn statement() -> impl Strategy<Value = String> {
+    use prop::sample::select;
+    let term = || {
+        select(&[
+            "card",
+            "x",
+            "n",
+            "id % 3",
+            "x * n",
+            "n + 1",
+            "x > 0",
+            "nullif(n, 2)",
+            "lower(card)",
+            "card || 'x'",
+            "epoch_ms(id % 4)",
+            "cosine_distance(v, [1, 2])",
+            "try(12 / n)",
+            "CASE WHEN n > 0 THEN card END",
+        ])
+    };
+    let aggregate = || {
+        select(&[
+            "count(*)",
+            "count(x)",
+            "count(card)",
+            "sum(n)",
+            "sum(x)",
+            "avg(n)",
+            "avg(x)",
+            "min(x)",
+            "max(card)",
+            "max(n - 1)",
+            "bool_or(x < 0)",
+            "sum(id) FILTER (WHERE x > 0)",
+            "sum(NULL)",
+            "count(DISTINCT n)",
+            "arg_max(id, x)",
+        ])
+    };
+    let condition = select(&[
+        "TRUE",
+        "x > 0",
+        "x IS NULL OR n < 2",
+        "n <> 0 AND 12 / n > 3",
+        "x > 100 AND 12 / n > 3",
+        "card IN ('a', 'four')",
+        "NOT (x < 1 AND id % 2 = 0)",
+        "dot(v, v) > 1",
+        "NULL",
+    ]);
+    let direction = select(&["", "DESC", "NULLS FIRST", "DESC NULLS FIRST"]);
+
+    (0..5, [term(), term()], [aggregate(), aggregate()], condition, direction, 1..9).prop_map(
+        |(form, [a, b], [f, g], condition, direction, limit)| {
+            let rows = format!("FROM m WHERE {condition}");
+            match form {
+                0 => format!("SELECT {f}, {g} {rows}"),
+                1 => format!("SELECT {a}, {f}, {g} {rows} GROUP BY 1"),
+                2 => format!("SELECT {a}, {b}, {f} {rows} GROUP BY 1, 2"),
+                3 => format!("SELECT id {rows} ORDER BY {a} {direction} LIMIT {limit}"),
+                _ => format!("SELECT id {rows} ORDER BY {a}, {b} {direction} LIMIT {limit} OFFSET 2"),
+            }
+        },
+    )
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(96))]
+
+    #[test]
+    fn batches_give_what_the_interpreter_does(
+        seed: u64,
+        rows in prop::collection::vec(values(), 0..400),
+        statements in prop::collection::vec(statement(), 3),
+    ) {
+        let map = map("");
+        let store = store_of(&map, seed, rows);
+        for text in statements {
+            prop_assert!(plan(&map, &text).is_ok(), "{text}");
+
+            // An error names the first row that fails, which depends on the order.
+            let found = run_in_batches(&map, &store, &text).map(|(result, _)| result);
+            let expected = run_by_rows(&map, &store, &text);
+            prop_assert_eq!(found.map_err(|error| error.class), expected.map_err(|error| error.class), "{}", text);
+        }
+    }
 }
 
 proptest! {

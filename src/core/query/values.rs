@@ -11,8 +11,7 @@ use embergrid_types::{Error, Result};
 /// The longest row of a result, in bytes.
 pub const MAX_RESULT_ROW_BYTES: usize = 2 * MAX_ROW_BYTES;
 
-/// Evaluates an expression, and passes its value to `take` as aggregates, groups and order see it: NaN is
-/// null, and -0 is 0.
+/// Evaluates an expression, and passes its [`normalized`] value to `take`.
 #[inline(always)]
 pub(super) fn with_normalized<T>(
     expr: &Expr,
@@ -27,14 +26,19 @@ pub(super) fn with_normalized<T>(
         };
         row_input.steps().spend(bytes as u64);
 
-        let normalized = match value {
-            Scalar::F64(number) if number.is_nan() => Scalar::Null,
-            // Adding zero turns -0 into 0. The two are equal, but would be encoded as different keys.
-            Scalar::F64(number) => Scalar::F64(number + 0.0),
-            value => value,
-        };
-        take(normalized)
+        take(normalized(value))
     })
+}
+
+/// A value as aggregates, groups and order see it: NaN is null, and -0 is 0.
+#[inline(always)]
+pub(super) fn normalized(value: Scalar<'_>) -> Scalar<'_> {
+    match value {
+        Scalar::F64(number) if number.is_nan() => Scalar::Null,
+        // Adding zero turns -0 into 0. The two are equal, but would be encoded as different keys.
+        Scalar::F64(number) => Scalar::F64(number + 0.0),
+        value => value,
+    }
 }
 
 /// Evaluates the select list, and returns the row of the result as a *tuple*: its values one after another,

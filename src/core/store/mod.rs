@@ -14,7 +14,8 @@
 //!   new primary may lack rows that its predecessor has committed.
 //! - A [`Reader`] returns no *overdue* row: one whose expiry time had already passed when the primary got its
 //!   lease, or regained it after a lapse.
-//! - No lock is held when a call returns: rows are returned as reference-counted handles.
+//! - No lock is held when a call returns: rows are returned as reference-counted handles. Only a
+//!   [`TableScan`] lends rows under a lock, a small batch at a time.
 
 mod affinity_index;
 mod ages;
@@ -27,6 +28,7 @@ mod queue;
 mod reader;
 mod record;
 mod record_ref;
+mod scan;
 mod source_tag;
 mod summary;
 mod table;
@@ -48,6 +50,7 @@ pub(crate) use prefetch::{RowPrefetch, prefetch_range, prefetch_value};
 pub use reader::{Cursor, NotServing, Reader};
 pub use record::{Parts, Record};
 pub use record_ref::RecordRef;
+pub use scan::TableScan;
 pub use source_tag::SourceTag;
 pub use table::KeyHash;
 pub(crate) use table::SHARDS;

@@ -15,7 +15,7 @@
 //! interface, but keeps its records in a [`RecordQueue`].
 
 use std::sync::{
-    OnceLock,
+    Arc, OnceLock,
     atomic::{AtomicU64, Ordering},
 };
 
@@ -26,8 +26,8 @@ use smallvec::SmallVec;
 use xxhash_rust::xxh3::{Xxh3DefaultBuilder, xxh3_64_with_seed};
 
 use super::{
-    AffinityIndex, PREFETCH_BATCH, Record, RecordRef, ages::Ages, queue::RecordQueue, summary::Summary,
-    uses::Uses,
+    AffinityIndex, PREFETCH_BATCH, Record, RecordRef, TableScan, ages::Ages, queue::RecordQueue,
+    scan::OpenScans, summary::Summary, uses::Uses,
 };
 
 /// The number of shards in a table. It is small, because there is a table for every map and partition.
@@ -107,6 +107,7 @@ pub(super) struct Table {
     records: OnceLock<Records>,
     /// The records of an outbox, which leaves `records` unused. `None` for all other tables.
     queue: Option<Box<RwLock<RecordQueue>>>,
+    scans: OpenScans,
 }
 
 /// The shards of a table. Every access passes in its hash, so the map's own hasher is never used, and is one
@@ -127,6 +128,7 @@ impl Table {
             ages: OnceLock::new(),
             records: OnceLock::new(),
             queue: map.is_outbox().then(Box::default),
+            scans: OpenScans::default(),
         }
     }
 
@@ -151,6 +153,10 @@ impl Table {
 
     pub(super) fn index(&self) -> Option<&AffinityIndex> {
         self.index.as_deref()
+    }
+
+    pub(super) fn scans(&self) -> &OpenScans {
+        &self.scans
     }
 
     pub(super) fn has_affinities(&self) -> bool {
@@ -321,7 +327,11 @@ impl Table {
             self.update_sums(added, Share::default());
             self.count_affinity(key, 1);
             if self.is_due_to_grow(&shard) {
+                self.scans.before_rehash(hash.shard(), &shard);
                 self.grow(&mut shard);
+            } else if shard.len() == shard.capacity() {
+                // hashbrown rehashes a full shard by itself. Tombstones of removed rows can fill one too.
+                self.scans.before_rehash(hash.shard(), &shard);
             }
             let record = row.to_record();
             self.summary.add(hash.shard(), &record);
@@ -395,6 +405,7 @@ impl Table {
                 let mut shard = self.locate(hash)?.write();
                 let (record, _) = shard.remove_entry(hash.0, |(stored, _)| stored.key() == key)?;
                 self.summary.remove(&record);
+                self.scans.note_removal(key);
                 record
             }
             Some(queue) => queue.write().remove(key)?,
@@ -426,6 +437,11 @@ impl Table {
         Some(shard_of(self.records.get()?, hash))
     }
 
+    /// Returns the shard with this index, or `None` while the table has never had a row.
+    pub(super) fn shard_lock(&self, index: usize) -> Option<&RwLock<Shard>> {
+        Some(self.records.get()?.shards().get(index)?)
+    }
+
     /// Returns the handles of one shard, copied under its lock, or `None` past the last shard.
     pub(super) fn shard(&self, index: usize) -> Option<Vec<Record>> {
         // An outbox presents all its records as shard 0.
@@ -442,33 +458,18 @@ impl Table {
         Some(copy.into_iter().map(|(record, _)| record).collect())
     }
 
-    /// Returns the handles of all shards, each copied under its lock.
-    pub(super) fn rows(&self) -> Vec<Record> {
-        if let Some(queue) = &self.queue {
-            return queue.read().to_vec();
+    /// Returns the handles of all rows.
+    pub(super) fn rows(self: &Arc<Self>) -> Vec<Record> {
+        match &self.queue {
+            Some(queue) => queue.read().to_vec(),
+            None => TableScan::new(self.clone()).into_rows(),
         }
-
-        // Cloning a handle writes to the row's reference count. The rows are prefetched in batches, so that
-        // this does not wait for one cache miss after the other.
-        let mut rows = Vec::with_capacity(self.len());
-        let mut entries = self.records.get().into_iter().flatten().peekable();
-        while entries.peek().is_some() {
-            let batch: SmallVec<_, { 2 * PREFETCH_BATCH }> =
-                entries.by_ref().take(2 * PREFETCH_BATCH).collect();
-            let records: SmallVec<_, { 2 * PREFETCH_BATCH }> =
-                batch.iter().map(|entry| entry.key()).collect();
-            Record::prefetch(&records);
-            rows.extend(records.into_iter().cloned());
-        }
-        rows
     }
 
     /// Visits the rows of one shard under its lock, and returns their number. The scan also corrects the
     /// shard's earliest expiry in the summary.
     pub(super) fn scan_shard(&self, index: usize, mut visit: impl FnMut(&Record)) -> usize {
-        let Some(shard) = self.records.get().and_then(|records| records.shards().get(index)) else {
-            return 0;
-        };
+        let Some(shard) = self.shard_lock(index) else { return 0 };
         let shard = shard.read();
 
         let mut earliest: Option<Timestamp> = None;
@@ -525,13 +526,25 @@ fn shard_of(records: &Records, hash: KeyHash) -> &RwLock<Shard> {
     &records.shards()[hash.shard()]
 }
 
-/// Iterates over the rows of a shard. A clone of the shard would avoid `unsafe`, but write to the reference
-/// count of every row twice.
-#[allow(unsafe_code)]
+/// Iterates over the rows of a shard.
 fn rows_of(shard: &Shard) -> impl Iterator<Item = &Record> {
-    // SAFETY: the iterator and the references borrow the table, so it outlives them and does not change
-    // meanwhile.
-    unsafe { shard.iter().map(|bucket| &bucket.as_ref().0) }
+    (0..shard.buckets()).filter_map(|bucket| row_at(shard, bucket))
+}
+
+/// The row in one bucket of a shard, if it has one. A clone of the shard would avoid `unsafe`, but write to
+/// the reference count of every row twice.
+#[allow(unsafe_code)]
+#[inline]
+pub(super) fn row_at(shard: &Shard, bucket: usize) -> Option<&Record> {
+    // SAFETY: the index is checked against the number of buckets, and a full bucket is allocated and
+    // initialised. The reference borrows the table, so that outlives it and does not change meanwhile.
+    unsafe {
+        if bucket < shard.buckets() && shard.is_bucket_full(bucket) {
+            Some(&shard.bucket(bucket).as_ref().0)
+        } else {
+            None
+        }
+    }
 }
 
 fn find_in(shard: &Shard, hash: KeyHash, key: &[u8]) -> Option<Record> {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use embergrid_types::MapId;
 
 use super::{
-    AffinityIndex, NotServing, Reader, Record,
+    AffinityIndex, NotServing, Reader, Record, TableScan,
     table::{Seed, Table},
 };
 
@@ -47,14 +47,18 @@ impl TableReader {
         self.table.find(self.seed.hash(key), key)
     }
 
-    /// The number of rows.
-    pub fn row_count(&self) -> usize {
-        self.table.len()
-    }
-
     /// All rows, in no particular order.
     pub fn rows(&self) -> Vec<Record> {
         self.table.rows()
+    }
+
+    /// Begins a scan of a map's rows, which may go on after the lease has ended.
+    ///
+    /// The table was up to date when the lease was checked, and only committed entries change it afterwards.
+    /// A replica that is filled again gets other tables. So every row that the scan returns was the present
+    /// one at some moment of the scan.
+    pub fn scan(&self) -> TableScan {
+        TableScan::new(self.table.clone())
     }
 
     /// Whether the key of any row has an affinity, a part that chooses its partition.

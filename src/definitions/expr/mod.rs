@@ -7,9 +7,9 @@
 //!    before anything recurses.
 //! 2. `compile` resolves the names in that tree against a [`Scope`], such as the schema of a map, and checks
 //!    the types. This happens once, and gives an [`Expr`].
-//! 3. `eval` interprets the `Expr` directly on packed rows, as queries do. Numbers are never allocated.
+//! 3. `eval` interprets the `Expr` directly on packed rows. Numbers are never allocated.
 //! 4. The inputs of models, computed columns and rules are evaluated for every write, so `program` compiles
-//!    them further, to typed register code.
+//!    them further, to typed register code. It does the same for the expressions that a scan evaluates.
 //!
 //! Expressions come from users, so their cost is bounded. Each operation is compiled and evaluated once, a
 //! [`StepBudget`] limits the work for a row, and the functions in this file estimate the memory that a text
@@ -70,7 +70,9 @@ pub use function_table::epoch_function;
 pub use parse::{ends_with_semicolon, is_same_sql, mask_literals};
 pub use periodic::Periodicity;
 pub use predicate::Predicate;
-pub use program::{BatchRow, LaneMask, MAX_LANES, Machine, Output, Program};
+pub use program::{
+    BatchRow, Evaluation, LaneMask, LaneValues, MAX_LANES, Machine, Output, Program, ScanProgram,
+};
 pub use record::{Argument, FieldPath, Part, RecordExpr, Step};
 pub use scope::{RowInput, Scope};
 pub use select::{Direction, Grouping, Select, SelectContext, Staged};

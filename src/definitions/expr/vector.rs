@@ -78,11 +78,11 @@ impl VectorFunction {
 }
 
 /// The elements of a vector, each as its little-endian bytes. Within a row they need not be aligned.
-type Elements = [[u8; 4]];
+pub(super) type Elements = [[u8; 4]];
 
 impl Distance {
     /// The distance between two vectors; `None` for the cosine distance from a vector of zeros.
-    fn between(self, a: &Elements, b: &Elements) -> Option<f64> {
+    pub(super) fn between(self, a: &Elements, b: &Elements) -> Option<f64> {
         let mut sums = Arch::new().dispatch(Sums { distance: self, a, b });
 
         // Squares leave the range of `f32` for elements such as 1e30 or 1e-30. For the cosine it suffices to

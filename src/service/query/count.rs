@@ -7,8 +7,12 @@ use std::{sync::Arc, time::Duration};
 
 use embergrid_api::report::query::QueryKind;
 use embergrid_catalog::{Action, Map};
-use embergrid_core::{filter::RowFilter, partition::MapView, store::Record};
-use embergrid_definitions::expr::{Predicate, StepBudget};
+use embergrid_core::{
+    filter::{Matches, RowFilter},
+    partition::MapView,
+    store::Record,
+};
+use embergrid_definitions::expr::{Expr, LaneMask, Predicate, StepBudget};
 use embergrid_types::{BindingId, Class, Error, MapId, Result, Timestamp, shown_name};
 use serde::{Deserialize, Serialize};
 
@@ -148,12 +152,29 @@ impl Scanner for Count {
     }
 
     fn add(&self, rows: &mut u64, record: &Record, steps: &StepBudget) -> Result<PageSize> {
-        // A record's lineage lists the bindings that have scored it, or whose model has refused it.
-        let has_score = |binding| record.lineage().any(|from| from.binding == binding && !from.is_refused());
-        if self.filter.matches(record, steps)? && !self.without_score.is_some_and(has_score) {
+        if self.filter.matches(record, steps)? && !self.has_score(record) {
             *rows += 1;
         }
         // A count does not grow, so its page is never full.
         Ok(PageSize::default())
+    }
+
+    fn batch_values(&self) -> Option<Vec<&Expr>> {
+        Some(Vec::new())
+    }
+
+    fn add_batch(&self, rows: &mut u64, batch: &Matches<'_>) -> Result<LaneMask> {
+        let matching = batch.evaluation.matching;
+        *rows += matching.filter(|lane| !self.has_score(batch.rows[*lane])).count() as u64;
+        Ok(matching)
+    }
+}
+
+impl Count {
+    /// Whether a row is left out because it has a score of the binding `without_score`.
+    fn has_score(&self, record: &Record) -> bool {
+        let Some(binding) = self.without_score else { return false };
+        // A record's lineage lists the bindings that have scored it, or whose model has refused it.
+        record.lineage().any(|from| from.binding == binding && !from.is_refused())
     }
 }

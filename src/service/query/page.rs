@@ -5,6 +5,17 @@
 //! which finds its rows by key, begins on the caller's thread; a scan runs on a blocking thread, in time
 //! slices. Work is counted in *steps* of about a nanosecond.
 //!
+//! A partition is scanned in batches, whose rows first pass a [`BatchFilter`]. There are two ways to go on:
+//!
+//! - *In scan order.* The matching rows are collected and sorted, and then offered one by one. The page can
+//!   end after any of them, because its last key is a position at every replica (protocol rule 84).
+//! - *In table order*, for groups, counts and top rows. The rows go straight into the page, most of them a
+//!   batch at a time. There is no position within the partition, so the page must take all of it.
+//!
+//! If a partition turns out not to fit into a page in table order, or one of its rows fails, the page is
+//! dropped and read again in scan order. So the limits of a page hold in both ways, and a query fails on the
+//! same row at every replica.
+//!
 //! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use std::{
@@ -14,8 +25,12 @@ use std::{
 };
 
 use embergrid_catalog::supervisor::MemoryOwner;
-use embergrid_core::query::ScanCursor;
-use embergrid_definitions::expr::{SLICE_STEPS, StepBudget};
+use embergrid_core::{
+    filter::{BatchFilter, Matches},
+    query::{Rows, ScanCursor},
+    store::{Record, TableScan},
+};
+use embergrid_definitions::expr::{LaneMask, SLICE_STEPS, StepBudget};
 use embergrid_net::{Call, Net};
 use embergrid_node::{
     budget::{FREE_BYTES, Tenant},
@@ -32,9 +47,17 @@ use super::{
 };
 use crate::flow_control::offload::{offload_with, permit_per_core};
 
-/// The most time slices for one page. Only between pages does a query make way for others, or notice that its
-/// client has gone.
-const SLICES_PER_PAGE: usize = 10;
+/// The steps after which a scan pauses, which take about a quarter of a millisecond.
+const SCAN_SLICE_STEPS: u64 = SLICE_STEPS / 4;
+/// The time slices after which a page ends as soon as it can. Only after so many does a query make way for
+/// others, or notice that its client has gone.
+const SLICES_PER_PAGE: usize = 40;
+/// The most steps for the batches of one partition, during which a page cannot end. They suffice to group
+/// about a million short rows.
+const MAX_PARTITION_STEPS: u64 = 64 * SLICE_STEPS;
+/// The steps after which the cost of a partition's rows is known well enough. The first rows cost more,
+/// because they create the groups.
+const TRIAL_STEPS: u64 = 4 * SLICE_STEPS;
 /// The cost of opening a cursor, in steps. It is charged once for the cursor, and again for each of its rows.
 const OPEN_STEPS: u64 = 100;
 /// The steps that a point read takes on the caller's thread. Some hundred rows are not worth a thread switch.
@@ -127,6 +150,7 @@ pub(super) async fn read<S: Scanner>(
     splits: Vec<Split>,
 ) -> Result<(S::Page, Progress)> {
     let starts_inline = scan.access.is_keyed();
+    let in_scan_order = !scan.scanner.takes_any_order();
     let mut reader = PageReader {
         grid,
         scans,
@@ -138,12 +162,16 @@ pub(super) async fn read<S: Scanner>(
         finished: 0,
         open: None,
         failure: None,
+        slices: 0,
+        last_growth: 0,
+        in_scan_order,
+        filter: None,
     };
 
     if starts_inline {
         reader.work(INLINE_STEPS, (INLINE_STEPS / OPEN_STEPS) as usize)?;
     }
-    if !reader.is_done() {
+    while !reader.is_done() {
         reader = in_slices(reader, |reader, steps| reader.work(steps, usize::MAX).map(|()| reader.is_done()))
             .await?;
     }
@@ -162,7 +190,7 @@ pub(super) async fn in_slices<T: Send + 'static>(
 ) -> Result<T> {
     offload_with(&PERMITS, move || {
         for _ in 0..SLICES_PER_PAGE {
-            if work(&mut state, SLICE_STEPS)? {
+            if work(&mut state, SCAN_SLICE_STEPS)? {
                 break;
             }
             // Scans may occupy all cores, and the threads that serve requests must not wait until the
@@ -185,50 +213,224 @@ struct PageReader<S: Scanner> {
     size: PageSize,
     /// The number of splits that were read to their end.
     finished: usize,
-    /// The last key that was read from the next split, and the rest of its rows.
-    open: Option<(Key, ScanCursor)>,
+    /// The next split, if it has been begun.
+    open: Option<OpenSplit>,
     /// The reason why the next split cannot be read.
     failure: Option<Error>,
+    /// The number of time slices that the page has used.
+    slices: usize,
+    /// The bytes that the last partition in table order has added to the page.
+    last_growth: usize,
+    /// Whether the remaining partitions are read in scan order. It never becomes false again.
+    in_scan_order: bool,
+    /// The filter for the present order. It is compiled for the first batch, so a point read needs none.
+    filter: Option<BatchFilter>,
+}
+
+/// A split that has been begun.
+enum OpenSplit {
+    /// Its rows go into the page in table order.
+    Adding(TablePass),
+    /// Its matching rows are being collected, to be sorted.
+    Collecting(TablePass),
+    /// Its rows go into the page in scan order.
+    Sorted {
+        /// The last row that the page has got of it.
+        after: Option<Key>,
+        rest: ScanCursor,
+    },
+}
+
+/// One pass over the table of a partition.
+struct TablePass {
+    scan: TableScan,
+    /// The rows that the filter has not settled.
+    unsettled: Vec<Record>,
+    /// The steps that the pass has taken.
+    steps: u64,
+    /// The size of the page when the pass began.
+    bytes_before: usize,
+}
+
+impl TablePass {
+    /// Whether the whole pass would take more than [`MAX_PARTITION_STEPS`], if its steps so far were those of
+    /// `rows_done` rows.
+    fn is_too_slow(&self, rows_done: usize) -> bool {
+        if self.steps < TRIAL_STEPS {
+            return false;
+        }
+        let rows = self.scan.expected_rows().max(rows_done);
+        self.steps.saturating_mul(rows as u64) > MAX_PARTITION_STEPS.saturating_mul(rows_done as u64)
+    }
 }
 
 impl<S: Scanner> PageReader<S> {
     fn is_full(&self) -> bool {
         self.size.bytes >= self.limit.bytes
             || self.size.rows >= self.limit.rows
+            || self.slices >= SLICES_PER_PAGE
             || self.scan.scanner.is_full(&self.page)
     }
 
     /// Whether the page is complete. An empty page is never done for being full, so that each page makes
     /// progress.
     fn is_done(&self) -> bool {
-        let has_begun = self.finished > 0 || self.open.is_some();
-        self.finished == self.splits.len() || self.failure.is_some() || (has_begun && self.is_full())
+        if self.finished == self.splits.len() || self.failure.is_some() {
+            return true;
+        }
+        match &self.open {
+            // A page that overflows in table order is wasted. So it ends early if another partition like the
+            // last would not fit.
+            None => {
+                let expected_bytes = self.size.bytes + self.last_growth;
+                self.finished > 0 && (self.is_full() || expected_bytes >= self.limit.bytes)
+            }
+            Some(OpenSplit::Sorted { after: Some(_), .. }) => self.is_full(),
+            Some(_) => false,
+        }
     }
 
     /// Reads for about `steps`. It stops before a split that has more than `max_rows` candidates.
     fn work(&mut self, steps: u64, max_rows: usize) -> Result<()> {
         let time_slice = StepBudget::new(steps);
         while !self.is_done() && !time_slice.is_exhausted() {
-            match self.next_cursor(max_rows, &time_slice) {
-                Ok(Some(cursor)) => self.fill(cursor, &time_slice)?,
-                Ok(None) => break,
-                Err(error) => self.failure = Some(error),
+            match self.open.take() {
+                None => match self.open_split(max_rows, &time_slice) {
+                    Ok(Some(open)) => self.open = Some(open),
+                    Ok(None) => break,
+                    Err(error) => self.failure = Some(error),
+                },
+                Some(OpenSplit::Adding(pass)) => self.add_in_table_order(pass, &time_slice),
+                Some(OpenSplit::Collecting(pass)) => self.collect(pass, &time_slice)?,
+                Some(OpenSplit::Sorted { rest, .. }) => self.add_in_scan_order(rest, &time_slice)?,
             }
+        }
+        self.slices += 1;
+        Ok(())
+    }
+
+    /// Begins the next split. Returns `None` if its candidates must be found among more than `max_rows`.
+    fn open_split(&mut self, max_rows: usize, time_slice: &StepBudget) -> Result<Option<OpenSplit>> {
+        // A position is one in scan order. Later partitions would probably not fit into a page either.
+        let Split { partition, from } = self.splits[self.finished].clone();
+        if let Some(from) = from {
+            self.use_scan_order();
+            if let Some(rest) = from.cursor.and_then(|id| self.scans.cursors.take(id)) {
+                return Ok(Some(OpenSplit::Sorted { after: None, rest }));
+            }
+        }
+
+        let CompiledScan { map, access, .. } = &*self.scan;
+        let rows = self.grid.query_table(*map, partition, |table| access.read(partition, table, max_rows))?;
+        time_slice.spend(OPEN_STEPS);
+        match rows {
+            None => Ok(None),
+            Some(Rows::Found(rows)) => self.sort(rows, time_slice).map(Some),
+            Some(Rows::All(scan)) => {
+                let pass = TablePass { scan, unsettled: Vec::new(), steps: 0, bytes_before: self.size.bytes };
+                Ok(Some(if self.in_scan_order {
+                    OpenSplit::Collecting(pass)
+                } else {
+                    OpenSplit::Adding(pass)
+                }))
+            }
+        }
+    }
+
+    fn use_scan_order(&mut self) {
+        if !self.in_scan_order {
+            self.in_scan_order = true;
+            self.last_growth = 0;
+            self.filter = None;
+        }
+    }
+
+    /// Adds rows of the next split in table order, until it ends or the time slice is over.
+    fn add_in_table_order(&mut self, mut pass: TablePass, time_slice: &StepBudget) {
+        let CompiledScan { scanner, schema, .. } = &*self.scan;
+        let filter = self.filter.get_or_insert_with(|| {
+            BatchFilter::new(schema.as_ref(), scanner.condition(), scanner.batch_values().as_deref())
+        });
+
+        while !pass.scan.is_finished() || !pass.unsettled.is_empty() {
+            if time_slice.is_exhausted() {
+                self.open = Some(OpenSplit::Adding(pass));
+                return;
+            }
+
+            let spent = if let Some(record) = pass.unsettled.pop() {
+                let steps = StepBudget::for_row();
+                scanner.add(&mut self.page, &record, &steps).map(|_| steps.spent())
+            } else {
+                let settle = &mut |batch: &Matches<'_>| scanner.add_batch(&mut self.page, batch);
+                filter.next_batch(&mut pass.scan, &mut pass.unsettled, settle)
+            };
+            let Ok(spent) = spent else { return self.start_over() };
+
+            time_slice.spend(spent);
+            pass.steps += spent;
+            self.size.bytes = S::bytes(&self.page);
+            let rows_added = pass.scan.rows_read() - pass.unsettled.len();
+            if self.size.bytes >= self.limit.bytes || pass.is_too_slow(rows_added) {
+                return self.start_over();
+            }
+        }
+
+        self.last_growth = self.size.bytes.saturating_sub(pass.bytes_before);
+        self.finished += 1;
+    }
+
+    /// Drops the page, to read it again in scan order. None of the splits that it has read had a position, so
+    /// no cursor is lost.
+    fn start_over(&mut self) {
+        self.use_scan_order();
+        self.page = S::Page::default();
+        self.size = PageSize::default();
+        self.finished = 0;
+        self.slices = 0;
+    }
+
+    /// Collects the rows of the next split that may satisfy the condition, until it ends or the time slice is
+    /// over.
+    fn collect(&mut self, mut pass: TablePass, time_slice: &StepBudget) -> Result<()> {
+        let CompiledScan { scanner, schema, .. } = &*self.scan;
+        let filter =
+            self.filter.get_or_insert_with(|| BatchFilter::new(schema.as_ref(), scanner.condition(), None));
+
+        while !pass.scan.is_finished() {
+            if time_slice.is_exhausted() {
+                self.open = Some(OpenSplit::Collecting(pass));
+                return Ok(());
+            }
+
+            let spent =
+                filter.next_batch(&mut pass.scan, &mut pass.unsettled, &mut |_| Ok(LaneMask::default()))?;
+            time_slice.spend(spent);
+            pass.steps += spent;
+
+            // A slow condition must not delay the page without limit. The remaining rows are then collected
+            // unfiltered, and tested when they are offered to the page, which can end after each.
+            if pass.is_too_slow(pass.scan.rows_read()) {
+                filter.disable();
+            }
+        }
+
+        // If the first split has used up the page's time, the page would end after one row. A query whose
+        // cursors are evicted would then scan the whole partition for each row.
+        if self.finished == 0 {
+            self.slices = 0;
+        }
+
+        match self.sort(pass.unsettled, time_slice) {
+            Ok(sorted) => self.open = Some(sorted),
+            Err(error) => self.failure = Some(error),
         }
         Ok(())
     }
 
-    /// The unread candidates of the next split; `None` if they must be found among more than `max_rows`.
-    fn next_cursor(&mut self, max_rows: usize, time_slice: &StepBudget) -> Result<Option<ScanCursor>> {
-        let Split { partition, from } = &self.splits[self.finished];
-        let kept = || self.scans.cursors.take(from.as_ref()?.cursor?);
-        if let Some(cursor) = self.open.take().map(|(_, cursor)| cursor).or_else(kept) {
-            return Ok(Some(cursor));
-        }
-
-        let CompiledScan { map, access, .. } = &*self.scan;
-        let rows =
-            self.grid.query_table(*map, *partition, |table| access.read(*partition, table, max_rows))?;
+    /// Sorts the candidates of the next split, and drops those up to its position. Fails if one of them may
+    /// have a later schema than the scanner.
+    fn sort(&self, rows: Vec<Record>, time_slice: &StepBudget) -> Result<OpenSplit> {
         if !self.scan.is_current(&self.grid) {
             // The retry compiles the scan again.
             return Err(
@@ -236,18 +438,19 @@ impl<S: Scanner> PageReader<S> {
             );
         }
 
-        time_slice.spend(OPEN_STEPS * (1 + rows.as_ref().map_or(0, Vec::len) as u64));
-        Ok(rows.map(|rows| ScanCursor::new(rows, from.as_ref().map(|from| &from.after))))
+        time_slice.spend(OPEN_STEPS * rows.len() as u64);
+        let position = self.splits[self.finished].from.as_ref().map(|from| &from.after);
+        Ok(OpenSplit::Sorted { after: None, rest: ScanCursor::new(rows, position) })
     }
 
     /// Adds rows of the next split, at least one, until the page is full or the time slice is over.
-    fn fill(&mut self, mut cursor: ScanCursor, time_slice: &StepBudget) -> Result<()> {
-        while let Some(record) = cursor.next() {
+    fn add_in_scan_order(&mut self, mut rest: ScanCursor, time_slice: &StepBudget) -> Result<()> {
+        while let Some(record) = rest.next() {
             let steps = StepBudget::for_row();
             self.size = self.scan.scanner.add(&mut self.page, &record, &steps)?;
             time_slice.spend(steps.spent());
-            if (self.is_full() || time_slice.is_exhausted()) && cursor.remaining() > 0 {
-                self.open = Some((Key::from_packed(record.key())?, cursor));
+            if (self.is_full() || time_slice.is_exhausted()) && rest.remaining() > 0 {
+                self.open = Some(OpenSplit::Sorted { after: Some(Key::from_packed(record.key())?), rest });
                 return Ok(());
             }
         }
@@ -259,7 +462,7 @@ impl<S: Scanner> PageReader<S> {
     fn progress(self, truncated_after: Option<Key>) -> Result<Progress> {
         let wants_more = truncated_after.is_none() && self.size.rows < self.limit.rows;
         let mut full = None;
-        if let Some((after, cursor)) = self.open {
+        if let Some(OpenSplit::Sorted { after: Some(after), rest: cursor }) = self.open {
             let cursor = if wants_more {
                 Some(self.scans.cursors.keep(cursor, allowance(&self.grid)))
             } else {

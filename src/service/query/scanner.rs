@@ -7,9 +7,10 @@
 use std::{future::ready, sync::Arc};
 
 use embergrid_api::report::query::QueryKind;
+use embergrid_base::row::Schema;
 use embergrid_catalog::Map;
-use embergrid_core::{partition::MapView, query::Access, store::Record};
-use embergrid_definitions::expr::{Predicate, StepBudget, compiled_bytes};
+use embergrid_core::{filter::Matches, partition::MapView, query::Access, store::Record};
+use embergrid_definitions::expr::{Expr, LaneMask, Predicate, StepBudget, compiled_bytes};
 use embergrid_node::runtime::Grid;
 use embergrid_types::{Key, MapId, Result, SchemaId};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -62,6 +63,24 @@ pub(super) trait Scanner: Sized + Send + Sync + 'static {
     /// limit on computation.
     fn add(&self, page: &mut Self::Page, record: &Record, steps: &StepBudget) -> Result<PageSize>;
 
+    /// Whether a page may be offered the rows of whole partitions in any order. Its [`bytes`](Self::bytes)
+    /// must then be all that can make it full.
+    fn takes_any_order(&self) -> bool {
+        self.is_blocking()
+    }
+
+    /// The values that [`add_batch`](Self::add_batch) needs of each row, or `None` if it must not be called.
+    fn batch_values(&self) -> Option<Vec<&Expr>> {
+        None
+    }
+
+    /// Offers a page a batch of rows that satisfy the condition, and returns the lanes of those that it has
+    /// used up. The others are offered to [`add`](Self::add) afterwards. This is called only if the scanner
+    /// [takes any order](Self::takes_any_order), and under a lock for which writes may be waiting.
+    fn add_batch(&self, _: &mut Self::Page, _: &Matches<'_>) -> Result<LaneMask> {
+        Ok(LaneMask::default())
+    }
+
     /// Completes a page that has been offered its last row.
     fn finish(
         &self,
@@ -107,7 +126,8 @@ pub(super) struct CompiledScan<S: Scanner> {
     pub(super) spec: S::Spec,
     pub(super) scanner: S,
     pub(super) access: Access,
-    schema: Option<SchemaId>,
+    /// The schema for which the scanner was compiled; `None` for a plain map.
+    pub(super) schema: Option<Arc<Schema>>,
 }
 
 impl<S: Scanner> CompiledScan<S> {
@@ -131,12 +151,13 @@ impl<S: Scanner> CompiledScan<S> {
     /// Takes a scanner that was compiled for `map` from `spec`.
     pub(super) fn new(grid: &Grid, map: &Map, scanner: S, spec: S::Spec) -> Self {
         let access = Access::choose(map, scanner.condition(), grid.partition_count());
-        CompiledScan { map: map.id, spec, scanner, access, schema: schema_id(map) }
+        CompiledScan { map: map.id, spec, scanner, access, schema: map.schema().cloned() }
     }
 
     /// Whether the map still exists, and no row that was read so far can have a later schema.
     pub(super) fn is_current(&self, grid: &Grid) -> bool {
-        grid.newest_view().maps.get(&self.map).is_some_and(|view| schema_id(&view.map) == self.schema)
+        let compiled_for = self.schema.as_ref().map(|schema| schema.id());
+        grid.newest_view().maps.get(&self.map).is_some_and(|view| schema_id(&view.map) == compiled_for)
     }
 }
 

@@ -13,11 +13,12 @@ use std::{
 
 use embergrid_api::report::query::QueryKind;
 use embergrid_core::{
+    filter::Matches,
     partition::MapView,
     query::{Arguments, Candidate, Context, Partial, Plan},
     store::Record,
 };
-use embergrid_definitions::expr::{Predicate, Staged, Statement, StepBudget, compiled_bytes};
+use embergrid_definitions::expr::{Expr, LaneMask, Predicate, Staged, Statement, StepBudget, compiled_bytes};
 use embergrid_node::runtime::Grid;
 use embergrid_types::{Error, Key, Result};
 use serde::{Deserialize, Serialize};
@@ -157,6 +158,18 @@ impl Scanner for SelectScanner {
             rows: if self.plan.is_blocking() { 0 } else { page.candidates.len() as u64 },
             bytes: page.candidate_bytes,
         })
+    }
+
+    fn takes_any_order(&self) -> bool {
+        self.plan.takes_any_order()
+    }
+
+    fn batch_values(&self) -> Option<Vec<&Expr>> {
+        self.plan.batch_values()
+    }
+
+    fn add_batch(&self, page: &mut SelectPage, batch: &Matches<'_>) -> Result<LaneMask> {
+        self.plan.add_batch(&mut page.partial, batch)
     }
 
     async fn finish(&self, grid: &Grid, page: SelectPage) -> Result<Finished<SelectPage>> {

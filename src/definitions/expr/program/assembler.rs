@@ -71,6 +71,13 @@ impl Assembler {
         self.program.entries.push((start..self.program.code.len(), result));
     }
 
+    /// Keeps the register with the result of the last entry, so that later entries do not overwrite it.
+    pub(super) fn keep_result(&mut self) {
+        if let Some((_, result)) = self.program.entries.last() {
+            self.top = self.top.max(usize::from(result.index) + 1);
+        }
+    }
+
     /// Emits code that can jump to its own end, whose label `body` gets. Its registers are freed afterwards.
     pub(super) fn block<T>(&mut self, body: impl FnOnce(&mut Self, Label) -> T) -> T {
         let end = self.label();

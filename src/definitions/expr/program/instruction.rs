@@ -18,6 +18,7 @@ use crate::expr::{
     math::Math,
     node::{Comparand, Comparison, Node, Operator},
     value::Type,
+    vector::Distance,
 };
 
 /// The representation of the values in a register.
@@ -127,6 +128,8 @@ pub(super) enum Operation {
         leaves: Box<[Node; 2]>,
         is_strict: bool,
     },
+    /// The distance between vectors that are columns or constants. It reads them in place too.
+    Distance(Distance, Box<[Node; 2]>),
     /// `IN` with a sorted list of integers.
     InIntegers(Register, Box<[i64]>),
     /// `IN` with a list of any constants.

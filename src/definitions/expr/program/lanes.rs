@@ -19,6 +19,18 @@ impl LaneMask {
         (self.0 >> lane) & 1 == 1
     }
 
+    /// The lanes that are in either set.
+    #[must_use]
+    pub fn union(self, other: LaneMask) -> LaneMask {
+        LaneMask(self.0 | other.0)
+    }
+
+    /// The lanes that are not in the other set.
+    #[must_use]
+    pub fn without(self, other: LaneMask) -> LaneMask {
+        LaneMask(self.0 & !other.0)
+    }
+
     /// Adds a lane.
     pub fn insert(&mut self, lane: usize) {
         self.0 |= 1 << lane;

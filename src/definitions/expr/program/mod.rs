@@ -13,6 +13,7 @@
 //! - `instruction` defines the instruction set.
 //! - `assembler` allocates registers, labels and handlers. `values` and `conditions` compile trees with it.
 //! - `machine` runs a program on its `registers`. `branches` is its fast path through rules.
+//! - `scan` compiles and runs the expressions of a query, for the batches of a scan.
 //!
 //! A `Mutant` is a deliberate fault that only the simulator can switch on.
 
@@ -23,6 +24,7 @@ mod instruction;
 mod lanes;
 mod machine;
 mod registers;
+mod scan;
 mod values;
 
 use std::ops::Range;
@@ -41,6 +43,8 @@ use self::{
 pub use self::{
     lanes::{LaneMask, MAX_LANES},
     machine::{Machine, Output},
+    registers::LaneValues,
+    scan::{Evaluation, ScanProgram},
 };
 use super::{Expr, Predicate, RowInput, StepBudget, Value};
 

@@ -54,6 +54,21 @@ impl RegisterRef<'_> {
         self.bits.iter().rev().fold(0, |lanes, bits| lanes << 1 | u64::from(predicate(bits.get())))
     }
 
+    /// The value in one lane, given the class of the register; `None` for a text, bytes or a vector.
+    #[inline(always)]
+    fn primitive(self, class: Class, lane: usize) -> Option<Scalar<'static>> {
+        let bits = self.bits[lane].get();
+        Some(match class {
+            _ if !LaneMask(self.present.get()).contains(lane) => Scalar::Null,
+            Class::Null => Scalar::Null,
+            Class::Bool => Scalar::Bool(bits != 0),
+            Class::Int => Scalar::I64(bits.cast_signed()),
+            Class::Timestamp => Scalar::Timestamp(Timestamp(bits.cast_signed())),
+            Class::Float => Scalar::F64(f64::from_bits(bits)),
+            Class::Text => return None,
+        })
+    }
+
     /// The lanes with a float that is NaN.
     #[inline(always)]
     pub(super) fn nans(self) -> u64 {
@@ -90,6 +105,28 @@ impl RegisterRef<'_> {
     #[inline(always)]
     pub(super) fn set_present(self, lanes: LaneMask, present: u64) {
         self.present.update(|before| (before & !lanes.0) | (present & lanes.0));
+    }
+}
+
+/// The values of one register in all lanes, for a loop over them.
+#[derive(Clone, Copy)]
+pub struct LaneValues<'r> {
+    pub(super) class: Class,
+    register: RegisterRef<'r>,
+    /// The values by lane if they are not primitive, and otherwise empty.
+    texts: &'r [Value<'r>],
+}
+
+impl<'r> LaneValues<'r> {
+    /// The value in one lane.
+    #[inline(always)]
+    pub fn get(&self, lane: usize) -> Scalar<'r> {
+        self.register.primitive(self.class, lane).unwrap_or_else(|| self.texts[lane].scalar())
+    }
+
+    /// The mask of the lanes in which a bool is true.
+    pub(super) fn true_lanes(&self) -> u64 {
+        self.register.present.get() & self.register.select(|bits| bits != 0)
     }
 }
 
@@ -168,17 +205,17 @@ impl<'a, const LANES: usize> Registers<'a, LANES> {
     /// The value in one lane; `None` for a text, bytes or a vector.
     #[inline(always)]
     pub(super) fn primitive(&self, register: Register, lane: usize) -> Option<Scalar<'static>> {
-        let view = self.get(register);
-        let bits = view.bits[lane].get();
-        Some(match register.class {
-            _ if !LaneMask(view.present.get()).contains(lane) => Scalar::Null,
-            Class::Null => Scalar::Null,
-            Class::Bool => Scalar::Bool(bits != 0),
-            Class::Int => Scalar::I64(bits.cast_signed()),
-            Class::Timestamp => Scalar::Timestamp(Timestamp(bits.cast_signed())),
-            Class::Float => Scalar::F64(f64::from_bits(bits)),
-            Class::Text => return None,
-        })
+        self.get(register).primitive(register.class, lane)
+    }
+
+    /// Borrows the values in all lanes.
+    #[inline]
+    pub(super) fn values(&self, register: Register) -> LaneValues<'_> {
+        let texts = match register.class {
+            Class::Text => &self.texts[self.text_index(register, 0)..][..self.rows()],
+            _ => &[],
+        };
+        LaneValues { class: register.class, register: self.get(register), texts }
     }
 
     /// Borrows the value in one lane.

@@ -21,6 +21,7 @@ use crate::expr::{
     node::{Comparand, Comparison, Junction, Node, Operator},
     text::Text,
     value::{Type, Value},
+    vector::VectorFunction,
 };
 
 impl Assembler {
@@ -101,6 +102,18 @@ impl Assembler {
 
             Node::Arithmetic { op, left, right, result } => self.arithmetic(to, *op, [left, right], *result),
             Node::Concat { of: parts, skips_nulls } => self.concat(to, parts, *skips_nulls),
+            // Strict code takes the general way, which checks whether a column is missing.
+            Node::Call {
+                function: Function::Vector(VectorFunction::Distance(distance)),
+                of: operands,
+                ..
+            } if !self.is_strict
+                && let [left, right] = operands.as_slice()
+                && operands.iter().all(|operand| matches!(operand, Node::Column(_) | Node::Constant(_))) =>
+            {
+                let leaves = Box::new([left.clone(), right.clone()]);
+                self.assign(to, Class::Float, Operation::Distance(*distance, leaves))
+            }
             Node::Call { function, of: arguments, result } => {
                 self.call(to, function, arguments, Class::of(result.kind()))
             }

@@ -5,7 +5,7 @@ use embergrid_base::row::Editor;
 use proptest::{prelude::*, test_runner::TestRng};
 
 use super::*;
-use crate::expr::{BatchRow, LaneMask, MAX_LANES, Machine, Program, eval::eval};
+use crate::expr::{BatchRow, LaneMask, MAX_LANES, Machine, Program, ScanProgram, eval::eval};
 
 /// For each type its letter, its leaves and its forms. In a form, `$` and a letter stand for an operand.
 const GRAMMAR: [(char, &str, &str); 5] = [
@@ -20,7 +20,8 @@ const GRAMMAR: [(char, &str, &str); 5] = [
         'f',
         "single; double; nan; score; 0.1; 2.5; 0.0; 2e0",
         "$f + $f; $f - $i; $i * $f; $f / $f; $f % $f; $i / $f; - $f; sqrt($f); ln($i); pow($f, $i); pow($f, 2); round($f); round($f, $i); \
-      floor($i); cast($i as double); cast($f as real); cast($s as double); coalesce($i, $f); greatest($f, $i); extract(epoch from $t)",
+      floor($i); cast($i as double); cast($f as real); cast($s as double); coalesce($i, $f); greatest($f, $i); extract(epoch from $t); \
+      l2_distance(embedding, [3, 4]); cosine_distance([1, 1], embedding); dot(embedding, [$f, 1])",
     ),
     (
         's',
@@ -166,6 +167,40 @@ fn check_values<const LANES: usize>(batch: &Batch, expressions: &[&Expr], is_str
     );
 }
 
+fn check_scan(batch: &Batch, condition: &Predicate, values: &[&Expr]) {
+    let Some(program) = ScanProgram::new(&batch.schema, Some(condition), values) else { return };
+    let steps = StepBudget::new(u64::MAX);
+    let stored = || {
+        (0..)
+            .zip(&batch.rows)
+            .map(|(key, (row, _))| (RowRef::new(&batch.schema, row).unwrap(), KeyRef::I64(key)))
+    };
+    let rows = Vec::from_iter(stored().map(|(row, key)| BatchRow::new(row, key, &steps)));
+    let evaluation = program.run(&rows, 0, &steps).expect("the budget has no end");
+
+    for (lane, (row, key)) in stored().enumerate() {
+        let row_input = RowInput::row(row, key, &steps);
+        let expected = match condition.matches(&row_input) {
+            Ok(true) => {
+                values.iter().map(|value| value.eval(&row_input).ok()).collect::<Option<_>>().map(Some)
+            }
+            Ok(false) => Some(None),
+            Err(_) => None,
+        };
+
+        // The outer `None` stands for a failure, and the inner one for a row that does not match.
+        let found: Option<Option<Vec<Value<'_>>>> = if evaluation.failed.contains(lane) {
+            None
+        } else if evaluation.matching.contains(lane) {
+            Some(Some((0..values.len()).map(|index| evaluation.values(index).get(lane).into()).collect()))
+        } else {
+            Some(None)
+        };
+        let expected: Option<Option<Vec<Value<'_>>>> = expected;
+        assert_eq!(format!("{found:?}"), format!("{expected:?}"), "{condition:?}, {values:?} on {row:?}");
+    }
+}
+
 /// Checks the programs of an expression on one row.
 pub(super) fn check_row(schema: &Schema, row: &[u8], expression: &Expr) {
     let batch = Batch { schema: schema.clone(), rows: vec![(row.to_vec(), 1 << 20)] };
@@ -201,6 +236,19 @@ proptest! {
         let expressions = GRAMMAR.map(|(letter, ..)| expression(&mut rng, &batch.schema, letter));
         check_values::<1>(&batch, &expressions.each_ref(), is_strict);
         check_values::<MAX_LANES>(&batch, &expressions.each_ref(), is_strict);
+    }
+
+    #[test]
+    fn a_scan_program_selects_and_computes_what_the_interpreter_does(mut rng in random(), rows in 1..=MAX_LANES) {
+        let batch = Batch::new(&mut rng, rows);
+        for _ in 0..4 {
+            let condition = Predicate(expression(&mut rng, &batch.schema, 'b'));
+            let values = [(); 3].map(|()| {
+                let (letter, ..) = pick(&mut rng, &GRAMMAR);
+                expression(&mut rng, &batch.schema, letter)
+            });
+            check_scan(&batch, &condition, &values.each_ref());
+        }
     }
 
     #[test]

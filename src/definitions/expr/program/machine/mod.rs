@@ -19,7 +19,7 @@ use embergrid_types::Error;
 use super::{
     BatchRow, LaneMask, Program,
     instruction::{Catch, Handler, HandlerId, Instruction, Label, Register},
-    registers::Registers,
+    registers::{LaneValues, Registers},
 };
 use crate::expr::{Expr, Value, eval::Fault};
 
@@ -111,6 +111,11 @@ impl<'a, const LANES: usize> Machine<'a, LANES> {
         !self.faults.is_empty()
     }
 
+    /// The lanes that have failed in the last run.
+    pub(super) fn failed(&self) -> LaneMask {
+        LaneMask(self.faults.iter().fold(0, |lanes, (lane, _)| lanes | 1 << lane))
+    }
+
     /// The lanes that have failed in the last run, with their errors. These quote the text of `expression`,
     /// which must be the one that has run.
     pub fn errors(&self, expression: &Expr) -> impl Iterator<Item = (usize, Error)> {
@@ -121,6 +126,12 @@ impl<'a, const LANES: usize> Machine<'a, LANES> {
     #[inline(always)]
     pub fn scalar(&self, output: Output, lane: usize) -> Scalar<'_> {
         self.registers.scalar(output.0, lane)
+    }
+
+    /// Borrows the results in all lanes.
+    #[inline]
+    pub(super) fn values(&self, output: Output) -> LaneValues<'_> {
+        self.registers.values(output.0)
     }
 
     /// Takes the result in one lane. A text is moved out of its register.

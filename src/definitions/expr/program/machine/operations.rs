@@ -10,6 +10,7 @@
 //! branch in the others. The remaining operations on primitives are always the first write of their register,
 //! and may overwrite all lanes.
 
+use embergrid_base::row::Scalar;
 use smallvec::SmallVec;
 
 use super::Machine;
@@ -23,6 +24,7 @@ use crate::expr::{
         instruction::{Class, HandlerId, Operation, Orders, Register},
         registers::Registers,
     },
+    vector::Distance,
 };
 
 impl<'a, const LANES: usize> Machine<'a, LANES> {
@@ -81,6 +83,7 @@ impl<'a, const LANES: usize> Machine<'a, LANES> {
             Operation::CompareLeaves { op, ref leaves, is_strict } => {
                 self.compare_leaves(to, op, leaves, is_strict, handler)
             }
+            Operation::Distance(distance, ref leaves) => self.distances(to, distance, leaves, handler),
 
             Operation::Leaf { ref node, is_strict } => self.each_lane(to, handler, |_, _, row_input| {
                 let row_input = if is_strict { row_input.strict() } else { row_input };
@@ -215,6 +218,37 @@ impl<'a, const LANES: usize> Machine<'a, LANES> {
         for (lane, cell) in result.bits.iter().enumerate() {
             cell.set((truths >> lane) & 1);
         }
+    }
+
+    /// Computes the distance between two vectors in place. Each is a column or a constant.
+    #[inline(never)]
+    fn distances(
+        &mut self,
+        to: Register,
+        distance: Distance,
+        [left, right]: &'a [Node; 2],
+        handler: HandlerId,
+    ) {
+        let mut present = 0;
+        for lane in self.active() {
+            let row = &self.rows[lane];
+            let bytes_of = |leaf: &'a Node| match leaf {
+                Node::Column(column) if let Scalar::Vector(vector) = row.row.value(*column) => {
+                    Some(vector.as_le_bytes())
+                }
+                Node::Constant(Value::Vector(bytes)) => Some(&**bytes),
+                _ => None,
+            };
+            let (Some(left), Some(right)) = (bytes_of(left), bytes_of(right)) else { continue };
+
+            if let Err(fault) = row.row_input().spend_scan(left.len() + right.len()) {
+                self.raise(lane, fault, handler);
+            } else if let Some(number) = distance.between(left.as_chunks().0, right.as_chunks().0) {
+                present |= 1 << lane;
+                self.registers.get(to).bits[lane].set(number.to_bits());
+            }
+        }
+        self.registers.get(to).present.set(present);
     }
 
     #[inline(never)]
