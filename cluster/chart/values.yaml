@@ -63,7 +63,7 @@ persistence:
   annotations: {}
 
 # A node refuses new rows at 80 % of its memory limit (`config.node.memory_limit`). Without a limit for CPU, it starts a worker
-# for each core of its request, rounded up (`config.node.workers`).
+# for every eight cores of its request, rounded up (`config.node.workers`).
 resources:
   requests: { cpu: "1", memory: 2Gi }
   limits: { memory: 2Gi }

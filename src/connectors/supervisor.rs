@@ -64,7 +64,7 @@ impl Connectors {
     /// `internal` if the threads cannot be started.
     pub fn start(grid: &Grid, options: Options) -> Result<Self> {
         let runtime = Builder::new_multi_thread()
-            .worker_threads(grid.workers().clamp(2, 8))
+            .worker_threads(grid.parallelism().clamp(2, 8))
             .thread_name("connector")
             .enable_all()
             .build()

@@ -215,8 +215,8 @@ impl Remote {
         // The TCP connections to the peer belong to the data lane's connection, and end with it.
         let mut streams = JoinSet::new();
         if lane == Lane::Data {
-            for slot in &self.tcp {
-                streams.spawn(Arc::clone(slot).maintain(connection.clone(), receiver.clone()));
+            for (slot, runtime) in self.tcp.iter().zip(shared.tcp_runtimes.iter().cycle()) {
+                streams.spawn_on(Arc::clone(slot).maintain(connection.clone(), receiver.clone()), runtime);
             }
         }
 

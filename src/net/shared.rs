@@ -9,6 +9,7 @@ use embergrid_types::NodeId;
 use parking_lot::{Mutex, RwLock};
 use quinn::{ClientConfig, Connection, Endpoint};
 use tokio::{
+    runtime::Handle,
     sync::watch,
     task::{AbortHandle, JoinSet},
 };
@@ -59,6 +60,8 @@ pub(super) struct Shared {
     pub(super) relays: RwLock<BTreeMap<NodeId, NodeId>>,
     pub(super) lanes: [LaneMetrics; Lane::ALL.len()],
     pub(super) tcp: LaneMetrics,
+    /// The runtimes among which the TCP connections to each peer are divided.
+    pub(super) tcp_runtimes: Vec<Handle>,
     pub(super) metrics: Arc<Metrics>,
     log_throttle: Mutex<LogThrottle<(String, Reason)>>,
     /// `None` after the shutdown.
@@ -74,6 +77,7 @@ pub(super) struct Parts {
     pub(super) address: String,
     pub(super) process: u64,
     pub(super) own: Peer,
+    pub(super) tcp_runtimes: Vec<Handle>,
     pub(super) metrics: Arc<Metrics>,
 }
 
@@ -83,6 +87,7 @@ impl Shared {
         Arc::new(Shared {
             lanes: Lane::ALL.map(lane),
             tcp: parts.metrics.lane("tcp"),
+            tcp_runtimes: parts.tcp_runtimes,
             identity: parts.identity,
             endpoint: parts.endpoint,
             client: parts.client,

@@ -11,7 +11,7 @@ use embergrid_types::{Error, Incarnation, NodeId, Result, codec};
 use quinn::{Connection, VarInt};
 use ring::rand::{SecureRandom, SystemRandom};
 use serde::{Serialize, de::DeserializeOwned};
-use tokio::sync::watch;
+use tokio::{runtime::Handle, sync::watch};
 
 use super::{
     accept,
@@ -48,6 +48,9 @@ pub struct Options {
     pub secret: Vec<u8>,
     /// The previous secret, during a rotation.
     pub previous_secret: Option<Vec<u8>>,
+    /// The runtimes that read the TCP connections to peers, of which there must be at least one. The one at
+    /// index `n` receives what [`Net::send_by_tcp`] sends with the key `n`, for keys below four.
+    pub tcp_runtimes: Vec<Handle>,
 }
 
 /// This node's connections to its peers. Clones share them; the port is free once all clones are dropped.
@@ -55,8 +58,8 @@ pub struct Options {
 pub struct Net(pub(super) Arc<Shared>);
 
 impl Net {
-    /// Listens for peers, and looks for them at the seeds. The tasks run on the current runtime until
-    /// [`shutdown`](Self::shutdown).
+    /// Listens for peers, and looks for them at the seeds. The tasks run until [`shutdown`](Self::shutdown),
+    /// on the current runtime and on [`Options::tcp_runtimes`].
     pub fn start(options: Options, metrics: Arc<Metrics>) -> Result<Net> {
         let listening = |error: std::io::Error| {
             Error::unavailable(format!("cannot listen for peers at {}: {error}", options.listen))
@@ -75,6 +78,7 @@ impl Net {
             address: options.advertise.unwrap_or_else(|| local.to_string()),
             process: random()?,
             own,
+            tcp_runtimes: options.tcp_runtimes,
             metrics,
         });
 

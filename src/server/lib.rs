@@ -31,7 +31,7 @@ mod tls;
 use std::{future::Future, io::ErrorKind, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use axum::{Router, middleware::map_request_with_state};
-use embergrid_node::runtime::{Grid, Lanes};
+use embergrid_node::runtime::Grid;
 use embergrid_service::{Limits, Options, Service, TraceExport, connectors::ConnectorHost};
 use embergrid_types::{Error, Result};
 use futures_util::{FutureExt, future::BoxFuture};
@@ -167,18 +167,16 @@ impl Server {
         let (service, mut background) = Service::start(grid.clone(), options)?;
         let authenticator = Authenticator { service: service.clone(), requires_tls: self.tls.is_required };
         let shutdown = CancellationToken::new();
-        // The lanes are the threads that serve connections.
-        let lanes = Lanes::start(&grid)?;
 
         let (tls, renewing) = Tls::start(self.tls.clone(), grid.clone(), self.names()?).boxed().await;
         let mut renewal = JoinSet::from_iter([renewing]);
 
-        // Each serving thread runs its own transport, and gets its connections through a channel.
+        // Each worker thread runs its own transport, and gets its connections through a channel.
         let hosts = Hosts::of(grid.clone(), self.address()?, self.hosts);
         let grpc = grpc::routes(service.clone())?;
         let mut serving = JoinSet::new();
         let mut threads = Vec::new();
-        for runtime in lanes.runtimes() {
+        for runtime in grid.worker_threads() {
             let (sender, accepted) = mpsc::channel(ACCEPT_BACKLOG);
             let accepted = streams(accepted, tls.clone(), grid.budget().clone());
             // Each thread has its own router, so that threads do not contend for reference counts.

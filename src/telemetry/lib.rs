@@ -53,7 +53,7 @@ pub use operations::MapLabel;
 pub use peers::LaneMetrics;
 pub use process::{cpu_us, resident_bytes};
 pub use rollouts::RolloutState;
-pub use series::{Counter, FloatGauge, Gauge, Histogram};
+pub use series::{Counter, FloatGauge, Gauge, Histogram, TimeCounter};
 pub use tally::{Kind, Tally};
 pub use traffic::Traffic;
 pub use usage::MapUsage;

@@ -7,6 +7,7 @@
 use std::{
     fmt::{self, Write},
     sync::atomic::{AtomicU64, Ordering::Relaxed},
+    time::Duration,
 };
 
 /// A time series: a family has one for each set of label values.
@@ -49,6 +50,31 @@ impl Series for Counter {
 
     fn write(&self, out: &mut String, name: &str, labels: &str) -> fmt::Result {
         line(out, name, "", labels, self.value())
+    }
+}
+
+/// A monotonic counter of time, which is exported in seconds.
+#[derive(Debug, Default)]
+pub struct TimeCounter {
+    total_us: AtomicU64,
+}
+
+impl TimeCounter {
+    pub(super) fn new() -> Self {
+        Self::default()
+    }
+
+    /// Copies a total that is counted elsewhere.
+    pub fn mirror(&self, total: Duration) {
+        self.total_us.store(total.as_micros() as u64, Relaxed);
+    }
+}
+
+impl Series for TimeCounter {
+    const TYPE: &'static str = "counter";
+
+    fn write(&self, out: &mut String, name: &str, labels: &str) -> fmt::Result {
+        line(out, name, "", labels, self.total_us.load(Relaxed) as f64 / 1e6)
     }
 }
 

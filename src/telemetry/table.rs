@@ -20,7 +20,7 @@ use std::{fmt, sync::Arc};
 use super::{
     family::Family,
     metrics::Metrics,
-    series::{Counter, DURATION, FINE_DURATION, FloatGauge, Gauge, Histogram, ROWS},
+    series::{Counter, DURATION, FINE_DURATION, FloatGauge, Gauge, Histogram, ROWS, TimeCounter},
 };
 
 /// Generates [`Families`], and a method of [`Metrics`] for each family, from the rows of the table.
@@ -178,6 +178,12 @@ families! {
     throttled_batches(queue): Counter = "embergrid_throttled_batches_total",
         "Batches of bulk writes that were queued, because the `workers` or the `score_pool` were \
          congested.";
+    worker_busy(worker): TimeCounter = "embergrid_worker_busy_seconds_total",
+        "Time for which the thread of each `worker` was not waiting for work. At a rate near 1 it is saturated, \
+         and more `node.workers` would help.";
+    worker_ticks(worker): Counter = "embergrid_worker_ticks_total",
+        "Batches that each `worker` has handled. The writes of a batch share one run of each model, one write \
+         to the log, and one message to each backup node.";
     subscriptions(): Gauge = "embergrid_subscriptions",
         "Subscriptions open.";
     events(map): Counter = "embergrid_events_total",

@@ -23,6 +23,7 @@ mod durability;
 mod explain;
 mod failover;
 mod forwarding;
+mod group_commit;
 mod grpc;
 mod grpc_batches;
 mod handover;

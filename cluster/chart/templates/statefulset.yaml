@@ -86,8 +86,10 @@ spec:
             - { name: REPLICAS, valueFrom: { configMapKeyRef: { name: {{ $name }}, key: replicas } } }
             {{- $resources := .Values.resources | default dict }}
             {{- if and (dig "requests" "cpu" "" $resources) (not (dig "limits" "cpu" "" $resources)) (not (dig "node" "workers" "" .Values.config)) }}
-            # Without a limit, the node would start a worker for each core of the machine.
-            - { name: EMBERGRID_NODE__WORKERS, valueFrom: { resourceFieldRef: { resource: requests.cpu } } }
+            {{- $cpu := toString $resources.requests.cpu }}
+            {{- $cores := divf (trimSuffix "m" $cpu) (ternary 1000 1 (hasSuffix "m" $cpu)) }}
+            # Without a limit, the node would start a worker for every eight cores of the machine.
+            - { name: EMBERGRID_NODE__WORKERS, value: {{ divf $cores 8 | ceil | int | max 1 | quote }} }
             {{- end }}
             {{- if $readsNode }}
             - { name: ZONE_FILE, value: {{ $zoneFile }} }

@@ -81,8 +81,8 @@ pub struct NodeSection {
     /// Memory use at which the node refuses writes that add bytes: a size such as `2 GiB`, or a percentage of
     /// the available memory (the smallest of physical memory, cgroup limits and `ulimit -v`).
     pub memory_limit: runtime::MemoryLimit,
-    /// Number of workers that share the partitions; by default one per core, but only one on two cores if
-    /// there are `seeds`.
+    /// Number of workers. Each is a thread that serves connections, and writes to a share of the partitions.
+    /// The default is one for every eight cores if there are `seeds`, and otherwise one per core.
     pub workers: Option<usize>,
     /// Path of the audit log; by default `audit.log` in `data_dir`. If neither is set, there is no audit log.
     pub audit_file: Option<PathBuf>,

@@ -129,7 +129,7 @@ impl Nodes {
 
 impl DemoNode {
     async fn start(options: runtime::Options, port: u16, audit_file: PathBuf) -> Result<Self> {
-        let runtime = runtime::RuntimeThread::start("node", runtime::runtime()?)?;
+        let runtime = runtime::RuntimeThread::start("node")?;
         let started = runtime.handle().spawn(async move {
             let server = Server::bind(&format!("127.0.0.1:{port}")).await;
             let server = server

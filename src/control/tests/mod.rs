@@ -106,6 +106,7 @@ impl Listening {
                 seeds: place.seeds.clone(),
                 secret: place.secret.clone(),
                 previous_secret: None,
+                tcp_runtimes: vec![tokio::runtime::Handle::current()],
             };
             Net::start(options, Arc::new(Metrics::new()))
         };

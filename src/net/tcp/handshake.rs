@@ -63,8 +63,14 @@ pub(super) fn check_peer(stream: &Stream, quic: &Connection) -> io::Result<()> {
     }
 }
 
-/// Completes the handshake of an accepted stream.
+/// Moves an accepted stream to the current runtime, and completes its handshake.
 pub(super) async fn confirm(stream: &mut Stream) -> io::Result<()> {
+    // The listener's thread would otherwise go on polling the socket, and wake this one for every message. A
+    // socket cannot be taken out of a TLS stream, so a duplicate of its descriptor replaces it.
+    let socket = stream.get_mut().0.get_mut();
+    let duplicate = SockRef::from(&*socket).try_clone()?;
+    *socket = TcpStream::from_std(duplicate.into())?;
+
     stream.write_u8(1).await?;
     stream.flush().await
 }

@@ -35,6 +35,7 @@ fn options(id: u64, seeds: &[&Node]) -> Options {
         seeds: seeds.iter().map(|seed| seed.address()).collect(),
         secret: SECRET.to_vec(),
         previous_secret: None,
+        tcp_runtimes: vec![tokio::runtime::Handle::current()],
     }
 }
 

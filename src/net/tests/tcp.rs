@@ -111,3 +111,33 @@ async fn a_malformed_message_ends_all_connections_of_the_lane() {
     one.net.shutdown().await;
     until(|| connections(&one) + connections(&two) == 0).await;
 }
+
+#[tokio::test]
+async fn each_connection_is_read_by_its_own_runtime_at_both_ends() {
+    let runtimes = ["first", "second"].map(|name| {
+        let mut builder = tokio::runtime::Builder::new_multi_thread();
+        builder.worker_threads(1).thread_name(name).enable_all().build().unwrap()
+    });
+    let tcp_runtimes = Vec::from_iter(runtimes.iter().map(|runtime| runtime.handle().clone()));
+    let start = |id| Node::start(Options { tcp_runtimes: tcp_runtimes.clone(), ..options(id, &[]) });
+
+    // The TCP port with the number of a free UDP port may be taken, so the pair is started until both are free.
+    let is_tcp_free = |node: &Node| TcpListener::bind(node.net.listening_at()).is_ok();
+    let [one, two] = [1, 2].map(|id| std::iter::repeat_with(|| start(id)).find(is_tcp_free).unwrap());
+    one.list(&two);
+    two.list(&one);
+    until(|| connections(&one) == SLOTS && connections(&two) == SLOTS).await;
+
+    for (from, to) in [(&one, &two), (&two, &one)] {
+        let (sender, mut threads) = unbounded_channel();
+        to.net.receive(Lane::Data, move |_, _: u16| _ = sender.send(std::thread::current()));
+        for (key, name) in [(0, "first"), (1, "second"), (2, "first")] {
+            assert!(from.net.send_by_tcp(to.id, key, &key));
+            assert_eq!(soon(threads.recv()).await.unwrap().name(), Some(name));
+        }
+    }
+
+    for runtime in runtimes {
+        runtime.shutdown_background();
+    }
+}

@@ -92,14 +92,11 @@ impl Grid {
     }
 
     pub(super) fn is_congested(&self, queue: Queue) -> bool {
-        let Shared { pool, workers, status, .. } = &*self.inner.shared;
+        let shared = &*self.inner.shared;
+        let Shared { pool, status, .. } = shared;
         let slack = self.slack();
         match queue {
-            Queue::Workers => workers
-                .get()
-                .into_iter()
-                .flatten()
-                .any(|worker| worker.waiting() as u64 > slack * CONGESTED_MAILBOX),
+            Queue::Workers => shared.workers().longest_mailbox() as u64 > slack * CONGESTED_MAILBOX,
             Queue::ScorePool => {
                 let queued_us: u64 = status.iter().map(|worker| worker.queued_scores_us.load(Relaxed)).sum();
                 pool.backlog_us() + queued_us / pool.threads() as u64 > slack * CONGESTED_SCORING_US

@@ -25,7 +25,10 @@ use embergrid_types::{
     CatalogVersion, Class, Error, ErrorDetail, Key, MapId, NodeId, PartitionId, PlacementVersion, Result,
     Timestamp,
 };
-use tokio::sync::{oneshot, watch};
+use tokio::{
+    runtime::Handle,
+    sync::{oneshot, watch},
+};
 
 use super::{
     cutover, deploy::Deploys, driver::Message, inference::InferenceQueue, open_backups::OpenBackups,
@@ -59,7 +62,7 @@ pub(super) struct Inner {
     pub(super) view: watch::Receiver<Arc<View>>,
     pub(super) sessions: Sessions,
     pub(super) options: Options,
-    pub(super) parallelism: usize,
+    pub(super) cores: usize,
     pub(super) deploys: Deploys,
     pub(super) open_backups: OpenBackups,
     pub(super) inference: InferenceQueue,
@@ -250,10 +253,14 @@ impl Grid {
         self.inner.shared.status.len()
     }
 
-    /// The number of threads for connections, and for the scans of a query: the configured number of workers,
-    /// or else of cores.
+    /// The runtimes of the worker threads, on which client connections are to be served.
+    pub fn worker_threads(&self) -> &[Handle] {
+        &self.inner.shared.worker_threads
+    }
+
+    /// The number of cores, which scans and backtests may use at the same time.
     pub fn parallelism(&self) -> usize {
-        self.inner.parallelism
+        self.inner.cores
     }
 
     /// The number of threads that score on this node.

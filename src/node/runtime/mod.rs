@@ -1,9 +1,9 @@
 //! The only owner of threads and tasks: runs the state machines and performs their effects.
 //!
-//! A node's partitions are divided among workers ([`embergrid_core::worker`]). A sender posts messages to a
-//! worker and, if the worker is idle, handles them on its own thread ([`combiner`]). The worker's [`driver`]
-//! scores rows in batches, and delivers replies, frames and events at the end of each *tick*, the batch of
-//! messages that the worker handles together.
+//! A node's partitions are divided among workers ([`embergrid_core::worker`]), which get their messages through
+//! mailboxes and run on the worker threads ([`workers`]). A worker's [`driver`] scores rows in batches, and
+//! delivers replies, frames and events at the end of each *tick*, the batch of messages that the worker handles
+//! together.
 //!
 //! [`Node`] starts and stops all of this, and servers use it through a [`Grid`].
 
@@ -14,7 +14,6 @@ mod blobs;
 mod call;
 mod clock;
 mod cluster_events;
-mod combiner;
 mod comparison;
 mod congestion;
 mod connection;
@@ -30,7 +29,6 @@ mod grid;
 mod incidents;
 mod inference;
 mod job;
-mod lanes;
 mod memory;
 mod meters;
 mod models;
@@ -63,6 +61,7 @@ mod token_request;
 mod unserved;
 mod upkeep;
 mod users;
+mod workers;
 
 pub use clock::Clock;
 pub use congestion::Queue;
@@ -73,7 +72,6 @@ pub use drift::DriftSubject;
 pub use explain::RowsToExplain;
 pub use fan_out::FanOut;
 pub use grid::{Grid, WeakGrid};
-pub use lanes::Lanes;
 pub use memory::{MemoryLimit, definition_bytes};
 pub use open_backups::{CutIsLost, HeldCut};
 pub use open_files::raise_open_files;
@@ -85,5 +83,5 @@ pub use replies::Reply;
 pub use retry_budget::RetryBudget;
 pub use start::Node;
 pub use subscription::Subscription;
-pub use threads::{RuntimeThread, runtime};
+pub use threads::{RuntimeThread, requeue, runtime};
 pub use token_request::TokenRequest;

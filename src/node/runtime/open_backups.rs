@@ -156,7 +156,7 @@ impl Grid {
         }
 
         let (answer, state) = oneshot::channel();
-        self.inner.shared.post(partition, Message::ReadCut { cut, partition, pass, answer });
+        self.inner.shared.post_background(partition, Message::ReadCut { cut, partition, pass, answer });
         let state = state.await.map_err(|_| Error::shutting_down())??;
 
         let id = fastrand::u64(..);
@@ -166,7 +166,7 @@ impl Grid {
     }
 
     fn release_cut(&self, Release { cut, partition }: &Release) {
-        self.inner.shared.post(*partition, Input::ReleaseCut(*partition, *cut));
+        self.inner.shared.post_background(*partition, Input::ReleaseCut(*partition, *cut));
     }
 }
 

@@ -20,6 +20,9 @@ use super::memory::{MemoryLimit, within};
 const LOG_PART: u64 = 8;
 const ANSWER_PART: u64 = 16;
 
+/// By default, a node of a cluster has one worker for so many cores.
+const CORES_PER_WORKER: usize = 8;
+
 /// The options of a node.
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -72,7 +75,8 @@ pub struct Options {
     pub connectors: ConnectorSupport,
     /// The memory use above which the node accepts no more rows.
     pub memory_limit: MemoryLimit,
-    /// The number of workers; by default one per core, but only one on two cores if there are seeds.
+    /// The number of workers, each with a thread. The default is one for every eight cores if there are seeds,
+    /// and otherwise one per core.
     pub workers: Option<usize>,
     /// The number of threads in the score pool, which runs batches too expensive to run inline. The default
     /// is one less than the number of cores, and at least one.
@@ -140,10 +144,16 @@ impl Options {
         if self.data_dir.is_some() { self.durability } else { Durability::Off }
     }
 
-    /// The number of workers on a machine with so many cores. On two, one thread runs all replication, and a
-    /// second worker would only halve its batches.
+    /// The number of workers on a machine with so many cores.
+    ///
+    /// Each worker sends its own messages to the backups, and a message costs as much as a dozen rows. So a
+    /// node of a cluster has few workers with large batches. A standalone node sends no messages.
     pub(super) fn workers(&self, cores: usize) -> usize {
-        self.workers.unwrap_or(if cores <= 2 && !self.seeds.is_empty() { 1 } else { cores })
+        match self.workers {
+            Some(workers) => workers.max(1),
+            None if self.seeds.is_empty() => cores,
+            None => cores.div_ceil(CORES_PER_WORKER),
+        }
     }
 
     /// The limits of one partition, such that all `partitions` together stay within their share of the memory
@@ -202,5 +212,22 @@ impl Options {
             admission: control::Admission::new(|catalog, command| binding::admit(catalog, command).map(drop)),
             administrator: self.administrator.clone(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_of_a_cluster_has_one_worker_for_every_eight_cores() {
+        let workers = |options: &Options| [1, 2, 8, 9, 64].map(|cores| options.workers(cores));
+
+        let standalone = Options::default();
+        assert_eq!(workers(&standalone), [1, 2, 8, 9, 64]);
+
+        let member = Options { seeds: vec!["other:7701".to_owned()], ..standalone };
+        assert_eq!(workers(&member), [1, 1, 1, 2, 8]);
+        assert_eq!(workers(&Options { workers: Some(3), ..member }), [3; 5]);
     }
 }

@@ -1,5 +1,4 @@
-//! Passes the replication messages from other nodes to the workers that own their partitions. The messages
-//! are deferred, so that a worker handles those that arrive together in one batch.
+//! Passes the replication messages from other nodes to the workers that own their partitions.
 
 use std::sync::Arc;
 
@@ -24,6 +23,5 @@ pub(super) fn listen(shared: &Arc<Shared>, net: &Net) {
 /// Routes a message to its workers. The sender is not checked here: each partition does that itself, by the
 /// unique id that a replica gets when it joins.
 pub(super) fn deliver(shared: &Shared, from: NodeId, message: PeerMessage) {
-    message
-        .route(shared.status.len(), |worker, part| shared.defer_to(worker, Input::Peer(from, part).into()));
+    message.route(shared.status.len(), |worker, part| shared.post_to(worker, Input::Peer(from, part)));
 }

@@ -70,9 +70,8 @@ impl Grid {
 pub(super) fn request(shared: &Arc<Shared>, partition: PartitionId, task: ReasonsTask) {
     let node = Arc::downgrade(shared);
     let ticket = task.ticket;
-    // Deferred, or the throttled thread would run the worker, and be charged for the writes of clients.
     let answer = move |shared: &Shared, result| {
-        shared.defer_to(shared.worker_of(partition), Input::Explained(partition, ticket, result).into());
+        shared.post(partition, Input::Explained(partition, ticket, result));
     };
 
     let is_queued = shared.reasons.thread.try_run(move || {

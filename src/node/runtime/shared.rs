@@ -1,10 +1,8 @@
 //! The state that all parts of a node share: its workers, tasks and threads.
 //!
 //! A *worker* is the state machine that owns some of the partitions, and is reached only through its mailbox.
-//! *Posting* a message runs the worker on the calling thread if it is idle. *Deferring* leaves that to a
-//! task, so that more messages can join the batch. Reads bypass the workers, through the [`Reader`] that each
-//! primary publishes here. Workers *cut over* to each new version of the catalog (the cluster's metadata),
-//! which they get in its compiled form, the *view*.
+//! Reads bypass the workers, through the [`Reader`] that each primary publishes here. Workers *cut over* to
+//! each new version of the catalog (the cluster's metadata), which they get in its compiled form, the *view*.
 
 use std::{
     collections::BTreeMap,
@@ -30,14 +28,13 @@ use embergrid_telemetry::Metrics;
 use embergrid_types::{CatalogVersion, Error, NodeId, PartitionId, PlacementVersion, Result};
 use parking_lot::Mutex;
 use tokio::{
-    runtime::{Handle, RuntimeFlavor},
+    runtime::Handle,
     sync::{Notify, mpsc, watch},
 };
 
 use super::{
     alarm::Alarm,
     clock::Clock,
-    combiner::Combiner,
     comparison::Shadows,
     congestion::Congestion,
     drift::{Monitors, ShareMonitors},
@@ -51,6 +48,7 @@ use super::{
     subscription::Subscribers,
     time::ClusterTime,
     unserved::UnservedSince,
+    workers::Workers,
 };
 use crate::{
     budget::Budget,
@@ -95,7 +93,10 @@ pub(super) struct Shared {
     pub(super) net: Option<Net>,
     pub(super) clock: Clock,
     pub(super) time: ClusterTime,
+    /// The runtime of the node thread.
     pub(super) runtime: Handle,
+    /// The runtimes of the worker threads.
+    pub(super) worker_threads: Vec<Handle>,
     pub(super) budget: Budget,
     pub(super) connections: Connections,
     pub(super) congestion: Congestion,
@@ -147,20 +148,18 @@ pub(super) struct Shared {
     /// A panic has left the node in an unknown state, so it must exit.
     pub(super) is_broken: watch::Sender<bool>,
     /// Set once after construction, because the workers refer to this structure.
-    pub(super) workers: OnceLock<Vec<Combiner<Driver>>>,
+    pub(super) workers: OnceLock<Workers<Driver>>,
 }
 
 impl Shared {
-    /// The node's runtime, if it is a single thread that carries peer traffic.
-    pub(super) fn peer_thread(&self) -> Option<&Handle> {
-        let is_peer_thread =
-            self.net.is_some() && self.runtime.runtime_flavor() == RuntimeFlavor::CurrentThread;
-        is_peer_thread.then_some(&self.runtime)
-    }
-
     /// Hands a message to the worker of a partition.
     pub(super) fn post(&self, partition: PartitionId, message: impl Into<Message>) {
         self.post_to(self.worker_of(partition), message);
+    }
+
+    /// Hands a message of background work to the worker of a partition, which lets all others go first.
+    pub(super) fn post_background(&self, partition: PartitionId, message: impl Into<Message>) {
+        self.workers().post_background(self.worker_of(partition), message.into());
     }
 
     /// The memory of the replaced rows that all workers keep for open backups, in bytes.
@@ -170,42 +169,7 @@ impl Shared {
 
     /// Hands a message to a worker.
     pub(super) fn post_to(&self, number: usize, message: impl Into<Message>) {
-        if let Some(worker) = self.worker(number) {
-            worker.post(message.into());
-        }
-    }
-
-    /// Defers a message to a worker, which handles it in one batch with others that arrive at the same time.
-    pub(super) fn defer_to(&self, number: usize, message: Message) {
-        if let Some(worker) = self.worker(number) {
-            worker.defer(message);
-        }
-    }
-
-    /// Handles a worker's deferred messages forever.
-    pub(super) async fn run_deferred(self: Arc<Self>, number: usize) {
-        if let Some(worker) = self.worker(number) {
-            worker.run_deferred().await;
-        }
-    }
-
-    /// Hands messages to a worker, leaving the vector empty.
-    pub(super) fn post_all(&self, number: usize, messages: &mut Vec<Message>) {
-        if let Some(worker) = self.worker(number) {
-            worker.post_all(messages);
-        }
-    }
-
-    /// Like [`post_all`](Self::post_all), but a thread of the score pool runs the worker.
-    pub(super) fn post_on_pool(self: &Arc<Self>, number: usize, messages: &mut Vec<Message>) {
-        let Some(worker) = self.worker(number) else { return };
-        worker.enqueue(messages);
-        let shared = self.clone();
-        self.pool.run(move || {
-            if let Some(worker) = shared.worker(number) {
-                worker.drain();
-            }
-        });
+        self.workers().post(number, message.into());
     }
 
     /// Hands an input to every worker.
@@ -266,8 +230,8 @@ impl Shared {
         usize::from(partition.0) % self.status.len()
     }
 
-    pub(super) fn worker(&self, number: usize) -> Option<&Combiner<Driver>> {
-        self.workers.get()?.get(number)
+    pub(super) fn workers(&self) -> &Workers<Driver> {
+        self.workers.get().expect("the workers are created before any task or thread that uses them")
     }
 
     /// Runs a batch that was complete at `since_us`, and measures it.

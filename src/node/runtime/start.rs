@@ -38,7 +38,6 @@ use super::{
     alarm::Alarm,
     blobs,
     clock::Clock,
-    combiner::Combiner,
     comparison::Shadows,
     cutover,
     deploy::Deploys,
@@ -64,8 +63,10 @@ use super::{
     storage::{self, DiskThreads, Recovered, StorageHandle},
     subscription::{self, Subscribers},
     supervision::Supervision,
+    threads::RuntimeThread,
     time::{self, ClusterTime},
     upkeep,
+    workers::Workers,
 };
 use crate::{budget::Budget, scoring::Models};
 
@@ -81,6 +82,7 @@ const TOKENS: &str = "embergrid 2026 subscription tokens";
 /// A running node.
 pub struct Node {
     tasks: JoinSet<()>,
+    worker_threads: Vec<RuntimeThread>,
     /// Dropped before the grid, which holds the lock on the data directory.
     disk_threads: DiskThreads,
     grid: Grid,
@@ -102,8 +104,9 @@ impl Node {
             let limits = options.limits(opened.partition_count());
             let recovered = blocking(move || storage::recover(&settings, limits, node, cluster)).await?;
 
-            let net = start_net(&options, &opened, &metrics).await?;
-            let started = Node::join(options, opened, recovered, net.clone(), metrics).await;
+            let threads = start_worker_threads(&options)?;
+            let net = start_net(&options, &opened, &threads, &metrics).await?;
+            let started = Node::join(options, opened, recovered, threads, net.clone(), metrics).await;
             if let (Err(_), Some(net)) = (&started, net) {
                 net.shutdown().await;
             }
@@ -116,13 +119,14 @@ impl Node {
         options: Options,
         opened: Opened,
         recovered: Option<Recovered>,
+        threads: Vec<RuntimeThread>,
         net: Option<Net>,
         metrics: Arc<Metrics>,
     ) -> Result<Node> {
         let found = recovered.as_ref().and_then(Recovered::inventory);
         let control =
             Arc::new(Control::start(opened, options.control(net.as_ref(), found), net.clone()).await?);
-        let started = start_workers(options, control.clone(), recovered, net, metrics).await;
+        let started = start_workers(options, control.clone(), recovered, threads, net, metrics).await;
         if started.is_err() {
             control.shutdown().await;
         }
@@ -161,6 +165,11 @@ impl Node {
             self.grid.inner.control.shutdown().await;
             if let Some(net) = &shared.net {
                 net.shutdown().await;
+            }
+
+            // The worker threads stop last, because the network has tasks on them.
+            for thread in self.worker_threads {
+                thread.stop().await;
             }
         })
     }
@@ -201,8 +210,22 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + '
     done.map_err(|error| Error::internal(format!("failed to start the node: {error}")))?
 }
 
+/// Starts a thread for each worker.
+pub(super) fn start_worker_threads(options: &Options) -> Result<Vec<RuntimeThread>> {
+    (0..options.workers(cores())).map(|number| RuntimeThread::start(&format!("worker-{number}"))).collect()
+}
+
+fn handles(threads: &[RuntimeThread]) -> Vec<Handle> {
+    threads.iter().map(|thread| thread.handle().clone()).collect()
+}
+
 /// Starts the peer network, if a cluster secret is configured.
-async fn start_net(options: &Options, opened: &Opened, metrics: &Arc<Metrics>) -> Result<Option<Net>> {
+async fn start_net(
+    options: &Options,
+    opened: &Opened,
+    worker_threads: &[RuntimeThread],
+    metrics: &Arc<Metrics>,
+) -> Result<Option<Net>> {
     if options.secret.is_empty() {
         return Ok(None);
     }
@@ -223,6 +246,7 @@ async fn start_net(options: &Options, opened: &Opened, metrics: &Arc<Metrics>) -
             seeds: options.seeds.clone(),
             secret: options.secret.clone(),
             previous_secret: options.previous_secret.clone(),
+            tcp_runtimes: handles(worker_threads),
         },
         metrics.clone(),
     )?;
@@ -234,6 +258,7 @@ async fn start_workers(
     mut options: Options,
     control: Arc<Control>,
     recovered: Option<Recovered>,
+    worker_threads: Vec<RuntimeThread>,
     net: Option<Net>,
     metrics: Arc<Metrics>,
 ) -> Result<Node> {
@@ -251,7 +276,8 @@ async fn start_workers(
     let catalog = control.watch();
     let first = catalog.borrow().clone();
     let started = control.started();
-    let workers = options.workers(cores()).clamp(1, usize::from(partitions).max(1));
+    // With fewer partitions than threads, the remaining threads only serve connections.
+    let workers = worker_threads.len().min(usize::from(partitions).max(1));
     let memory_limit = options.memory_limit.bytes();
     tracing::info!(bytes = memory_limit, "the memory limit of this node");
     let score_threads = options.score_threads.unwrap_or_else(|| cores().saturating_sub(1));
@@ -286,6 +312,7 @@ async fn start_workers(
         clock: Clock::start_on_beat(),
         time: ClusterTime::unknown(),
         runtime: Handle::current(),
+        worker_threads: handles(&worker_threads),
         connections: Connections::default(),
         congestion: Default::default(),
         shadows: Shadows::start()?,
@@ -329,7 +356,7 @@ async fn start_workers(
         control: control.clone(),
         catalog,
         view,
-        parallelism: options.workers.map_or_else(cores, |_| workers),
+        cores: cores(),
         sessions: Sessions::new(SecretKey::of(&first)?),
         options,
         forwarded: watch::Sender::new(()),
@@ -356,14 +383,17 @@ async fn start_workers(
         job::answer(&grid, net);
     }
 
-    for number in 0..workers {
-        tasks.spawn(shared.clone().run_deferred(number));
+    for (number, thread) in shared.worker_threads.iter().enumerate() {
+        let shared = shared.clone();
+        tasks.spawn_on(async move { shared.workers().run(number).await }, thread);
     }
+    // On the thread of the first worker, which is often the only one, the alarm wakes no other thread.
+    tasks.spawn_on(upkeep::wake_workers(grid.clone()), &shared.worker_threads[0]);
+
     tasks.spawn(supervision.run());
     tasks.spawn(proposals::run(Arc::downgrade(&shared), control, proposed));
     tasks.spawn(forward::run(grid.clone(), waiting));
     tasks.spawn(cutover::follow(grid.clone(), view_sender));
-    tasks.spawn(upkeep::wake_workers(grid.clone()));
     tasks.spawn(upkeep::bound_subscribers(grid.clone()));
     tasks.spawn(upkeep::every_second(grid.clone()));
     tasks.spawn(purge::enforce(grid.clone()));
@@ -380,7 +410,7 @@ async fn start_workers(
     tasks.spawn(upkeep::propose_canary(grid.clone()));
 
     wait_until_settled(&grid).await;
-    Ok(Node { grid, tasks, disk_threads })
+    Ok(Node { grid, tasks, worker_threads, disk_threads })
 }
 
 /// Waits until this node serves the partitions that it leads, and other nodes have confirmed its clock.
@@ -411,8 +441,9 @@ fn create_workers(shared: &Arc<Shared>, setup: worker::Setup, on_disk: Recovered
         let journal = shared.storage.as_ref().map(|handle| Journal::new(handle.storage.clone()));
         let worker = if journal.is_some() { Worker::durable(setup, own) } else { Worker::new(setup) };
         let worker = worker.with_lookup_memory(Arc::new(shared.budget.clone()));
-        Combiner::new(Driver::new(number, worker, journal, shared), shared.clock)
+        Driver::new(number, worker, journal, shared)
     };
+    let workers = Workers::new((0..setup.workers).map(worker), shared.worker_threads.len());
     // Cannot fail: this is the only call.
-    let _ = shared.workers.set((0..setup.workers).map(worker).collect());
+    let _ = shared.workers.set(workers);
 }

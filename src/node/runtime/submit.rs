@@ -69,9 +69,7 @@ impl Grid {
                 .push(Input::Source(partition, call.reply_to, batch).into());
             under_way.push(call);
         }
-        for (worker, messages) in by_worker.iter_mut().enumerate() {
-            shared.post_all(worker, messages);
-        }
+        shared.workers().post_all(&mut by_worker);
 
         let mut replies = Vec::with_capacity(under_way.len());
         for call in under_way {
@@ -94,7 +92,8 @@ impl Shared {
         work: JobWork,
     ) -> impl Future<Output = Result<WorkReply>> {
         let call = self.connections.work.open();
-        self.post(partition, Input::Job(partition, JobBatch { reply_to: call.reply_to, map, work }));
+        let input = Input::Job(partition, JobBatch { reply_to: call.reply_to, map, work });
+        self.post_background(partition, input);
         call.answer()
     }
 }

@@ -19,7 +19,9 @@ use embergrid_telemetry::Metrics;
 use embergrid_types::{Class, Key, KeyKind, KeyRef, MapId, NodeId, RequestId};
 use tokio::sync::oneshot;
 
-use super::{Grid, Node, Options, Package, Queue, Subscription, driver::Message};
+use super::{
+    Grid, Node, Options, Package, Queue, Subscription, driver::Message, start::start_worker_threads,
+};
 
 pub(super) async fn plain_map() -> (Node, Grid, MapId) {
     with_plain_map(Node::start(Options::default()).await.unwrap()).await
@@ -105,15 +107,26 @@ async fn a_connection_is_answered_once_an_operation_and_a_retry_finds_its_answer
     node.shutdown().await;
 }
 
-/// The runtime has one thread, so no task of the node drains a mailbox before the test yields.
 #[tokio::test]
 async fn a_full_mailbox_congests_the_node_until_it_is_drained() {
-    let (node, grid, _) = plain_map().await;
-    let worker = grid.inner.shared.worker(0).unwrap();
+    let node = Node::start(Options { workers: Some(1), ..Options::default() }).await.unwrap();
+    let grid = node.grid();
     assert!(!grid.is_congested(Queue::Workers));
-    worker.enqueue(&mut (0..2_000).map(|_| Message::Synced).collect());
+
+    // Block the worker's thread, so that the messages stay in the mailbox.
+    let (has_blocked, blocked) = oneshot::channel();
+    let (release, released) = std::sync::mpsc::channel::<()>();
+    grid.worker_threads()[0].spawn(async move {
+        has_blocked.send(()).unwrap();
+        released.recv().unwrap_err();
+    });
+    blocked.await.unwrap();
+
+    for _ in 0..2_000 {
+        grid.inner.shared.post_to(0, Message::Synced);
+    }
     assert!(grid.is_congested(Queue::Workers));
-    tokio::join!(grid.decongested(Queue::Workers), async { worker.drain() });
+    tokio::join!(grid.decongested(Queue::Workers), async { drop(release) });
     assert!(!grid.is_congested(Queue::Workers));
     node.shutdown().await;
 }
@@ -229,7 +242,9 @@ async fn a_model_is_deployed_only_if_it_reproduces_its_golden_samples() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_alone_serves_rows_and_new_clients_while_its_disk_is_full() {
     let (opened, is_full) = opened_on_small_disk(NodeId(7));
-    let node = Node::join(Options::default(), opened, None, None, Arc::new(Metrics::new())).await.unwrap();
+    let options = Options::default();
+    let threads = start_worker_threads(&options).unwrap();
+    let node = Node::join(options, opened, None, threads, None, Arc::new(Metrics::new())).await.unwrap();
     let (node, grid, map) = with_plain_map(node).await;
     grid.open_session().await.unwrap();
 

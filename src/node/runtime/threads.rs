@@ -1,7 +1,11 @@
-//! Builds the tokio runtimes for a node's tasks and for its client connections, and the threads that drive
-//! them.
+//! The single-threaded tokio runtimes of a node, and the threads that drive them.
+//!
+//! A node has the same layout on every machine. The *node thread* runs QUIC, Raft and the periodic tasks. Each
+//! [worker thread](super::workers) serves client connections and the TCP links to other nodes. The tasks of
+//! either pass small messages to each other, so a work-stealing runtime would mainly add wake-ups and cache
+//! misses. Work that needs more cores goes to the [score pool](super::pool), or to blocking threads.
 
-use std::{panic::resume_unwind, thread};
+use std::{future::poll_fn, mem, panic::resume_unwind, task::Poll, thread};
 
 use embergrid_types::{Error, Result};
 use tokio::{
@@ -10,55 +14,66 @@ use tokio::{
     task::JoinError,
 };
 
-use super::start::cores;
-
-/// Creates a runtime for one node, with one thread per two cores. If that is a single thread, the runtime
-/// starts none, and runs on the thread that calls `block_on`.
-///
-/// Peer, consensus and maintenance tasks exchange small messages, so each extra thread mainly adds wake-ups.
-/// On two cores, scored writes with two copies are about an eighth faster with one thread than with two
-/// (the bench `replicated`).
+/// Creates a runtime that runs on the thread that calls `block_on`. It runs its tasks strictly in the order of
+/// their wake-ups, so that the output of several shares a packet.
 pub fn runtime() -> Result<Runtime> {
-    with_threads(cores().div_ceil(2))
-}
-
-/// Creates a runtime with this many threads. A single thread runs its tasks strictly in the order of their
-/// wake-ups, so that the output of several shares a packet.
-pub(super) fn with_threads(threads: usize) -> Result<Runtime> {
-    let mut builder = if threads == 1 { Builder::new_current_thread() } else { Builder::new_multi_thread() };
-    builder
-        .worker_threads(threads)
+    Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|error| Error::internal(format!("failed to start the runtime's threads: {error}")))
+        .map_err(|error| Error::internal(format!("failed to start a runtime: {error}")))
 }
 
-/// A thread that drives a runtime. Dropping this cancels the tasks, without waiting for them.
+/// A thread that drives a [`runtime`]. Dropping this cancels the tasks, without waiting for them.
 #[derive(Debug)]
 pub struct RuntimeThread {
     handle: Handle,
     /// Ends the thread when it is dropped.
-    _keep: oneshot::Sender<()>,
+    keep: oneshot::Sender<()>,
+    /// Completes when the tasks have been dropped.
+    ended: oneshot::Receiver<()>,
 }
 
 impl RuntimeThread {
     /// Starts the thread. Fails with `internal` if the system refuses that.
-    pub fn start(name: &str, runtime: Runtime) -> Result<Self> {
+    pub fn start(name: &str) -> Result<Self> {
+        let (keep, released) = oneshot::channel();
+        let (alive, ended) = oneshot::channel();
+        let runtime = runtime()?;
         let handle = runtime.handle().clone();
-        let (_keep, ended) = oneshot::channel();
+
         let started = thread::Builder::new().name(name.to_owned()).spawn(move || {
             // Resolves when the sender is dropped.
-            let _ = runtime.block_on(ended);
+            let _ = runtime.block_on(released);
             runtime.shutdown_background();
+            drop(alive);
         });
         started.map_err(|error| Error::internal(format!("failed to start the thread `{name}`: {error}")))?;
-        Ok(RuntimeThread { handle, _keep })
+        Ok(RuntimeThread { handle, keep, ended })
     }
 
     /// The handle that spawns tasks.
     pub fn handle(&self) -> &Handle {
         &self.handle
     }
+
+    /// Cancels the tasks, and waits until they have been dropped.
+    pub(super) async fn stop(self) {
+        drop(self.keep);
+        let _ = self.ended.await;
+    }
+}
+
+/// Moves this task behind those that are ready. Unlike `yield_now`, it costs no system call.
+pub async fn requeue() {
+    let mut is_requeued = false;
+    poll_fn(|cx| {
+        if mem::replace(&mut is_requeued, true) {
+            return Poll::Ready(());
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
 }
 
 /// Returns the result of a task; `None` if it was cancelled by shutdown. A panic propagates to the caller and

@@ -27,7 +27,7 @@ pub(super) async fn wake_workers(grid: Grid) {
         for (number, status) in shared.status.iter().enumerate() {
             // Either this sees a worker's new deadline, or the worker sees that the alarm was cleared.
             match status.deadline_us.load(Ordering::SeqCst) {
-                due_us if due_us <= now_us => shared.post_to(number, Input::Tick),
+                due_us if due_us <= now_us => shared.workers().hand_over(number, Input::Tick.into()),
                 due_us => shared.alarm.set(due_us),
             }
         }
@@ -67,6 +67,11 @@ pub(super) async fn every_second(grid: Grid) {
         shared.metrics.unavailable_models().set(grid.unavailable_models().len() as u64);
         shared.metrics.subscriptions().set(shared.subscribers.len() as u64);
         shared.metrics.sessions().set(grid.inner.sessions.len() as u64);
+        for (number, thread) in shared.worker_threads.iter().enumerate() {
+            // Each of these runtimes has a single thread, with the index 0.
+            let busy = thread.metrics().worker_total_busy_duration(0);
+            shared.metrics.worker_busy(&number.to_string()).mirror(busy);
+        }
     }
 }
 

@@ -1,7 +1,7 @@
 //! Accepts client connections, and hands them to the threads that serve them.
 //!
 //! One task listens on the port. It enters each connection into the table that enforces the connection limit,
-//! and chooses its thread, whose number is called its *lane*. Once a second it also lets the table close the
+//! and chooses its thread. Once a second it also lets the table close the
 //! connections that have been idle for too long.
 
 use std::{io, sync::Arc, time::Duration};
@@ -42,19 +42,17 @@ pub(crate) async fn accept(
     let schedulers = Vec::from_iter(threads.iter().map(|_| Arc::default()));
 
     loop {
-        let (lane, accepted) = acceptor.next(&schedulers).await;
-        if threads[lane].send(accepted).await.is_err() {
+        let (thread, accepted) = acceptor.next(&schedulers).await;
+        if threads[thread].send(accepted).await.is_err() {
             return;
         }
     }
 }
 
 /// Chooses the thread for a connection, given the number of open connections of each thread: the first with
-/// the fewest pairs. It counts pairs because the SDK opens a busy and an idle connection together. Earlier
-/// threads are preferred, because the first may also carry the traffic between nodes, which makes it the
-/// cheapest.
-fn lane_of(connections: impl Iterator<Item = usize>) -> usize {
-    connections.enumerate().min_by_key(|(_, count)| count / 2).map_or(0, |(lane, _)| lane)
+/// the fewest pairs. It counts pairs because the SDK opens a busy and an idle connection together.
+fn thread_of(connections: impl Iterator<Item = usize>) -> usize {
+    connections.enumerate().min_by_key(|(_, count)| count / 2).map_or(0, |(thread, _)| thread)
 }
 
 struct Acceptor<'a> {
@@ -90,10 +88,10 @@ impl Acceptor<'_> {
                 }
             };
 
-            let lane = lane_of(schedulers.iter().map(|scheduler| scheduler.connections()));
+            let thread = thread_of(schedulers.iter().map(|scheduler| scheduler.connections()));
             match socket {
-                Ok(socket) => match self.connections.admit(schedulers[lane].clone()) {
-                    Some(place) => return (lane, Accepted { socket, place }),
+                Ok(socket) => match self.connections.admit(schedulers[thread].clone()) {
+                    Some(place) => return (thread, Accepted { socket, place }),
                     None => self.warn_at_limit(),
                 },
                 Err(error) => self.recover(&error).await,
@@ -127,11 +125,11 @@ mod tests {
     #[test]
     fn pairs_of_connections_fill_the_threads_from_the_first() {
         let mut open = [0; 3];
-        let lanes = [(); 8].map(|()| {
-            let lane = lane_of(open.into_iter());
-            open[lane] += 1;
-            lane
+        let threads = [(); 8].map(|()| {
+            let thread = thread_of(open.into_iter());
+            open[thread] += 1;
+            thread
         });
-        assert_eq!(lanes, [0, 0, 1, 1, 2, 2, 0, 0]);
+        assert_eq!(threads, [0, 0, 1, 1, 2, 2, 0, 0]);
     }
 }

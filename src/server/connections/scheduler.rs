@@ -1,12 +1,11 @@
 //! Time slices for the clients of one thread.
 //!
 //! tokio runs ready tasks in order, so every step of a task would wait until every busy request has been
-//! polled. On the thread that also carries heartbeats and replication, enough requests would then cause a
+//! polled. The thread also runs a worker and its replication, so enough requests would then cause a
 //! failover. So clients run through a [`Gate`], which closes when they have together used a slice. The thread
 //! then runs everything else, and lets them continue in [fair](FairQueue) order.
 
 use std::{
-    future::poll_fn,
     mem::replace,
     sync::{
         Arc,
@@ -18,7 +17,10 @@ use std::{
     task::{Context, Poll, ready},
 };
 
-use embergrid_node::{budget::Tenant, runtime::Clock};
+use embergrid_node::{
+    budget::Tenant,
+    runtime::{Clock, requeue},
+};
 use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
 use tokio::task::yield_now;
@@ -81,19 +83,6 @@ impl Scheduler {
         state.is_dispatching = next.is_some();
         next
     }
-}
-
-/// Moves this task behind those that are ready. Unlike `yield_now`, it costs no system call.
-async fn requeue() {
-    let mut is_requeued = false;
-    poll_fn(|cx| {
-        if replace(&mut is_requeued, true) {
-            return Poll::Ready(());
-        }
-        cx.waker().wake_by_ref();
-        Poll::Pending
-    })
-    .await;
 }
 
 /// A connection's share of its thread.
@@ -192,6 +181,8 @@ impl Gate {
 
 #[cfg(test)]
 mod tests {
+    use std::future::poll_fn;
+
     use super::*;
 
     #[tokio::test]

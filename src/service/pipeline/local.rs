@@ -255,16 +255,6 @@ impl LocalExecutor {
         }
     }
 
-    /// Like [`submit`](Self::submit), with group commit.
-    pub(super) async fn submit_grouped(&mut self) {
-        if !self.requests.is_empty() {
-            self.connection
-                .get_or_insert_with(|| self.grid.connect())
-                .submit_grouped(&mut self.requests)
-                .await;
-        }
-    }
-
     /// Delivers the answers from partitions. If there are none, the next answer to an already submitted write
     /// wakes the task.
     pub(super) fn poll_answers(&mut self, cx: &mut Context<'_>, answers: &mut impl AnswerSink) -> Poll<()> {

@@ -295,10 +295,4 @@ impl<S: AnswerSink> Batch<'_, S> {
         self.pipeline.local.read(&self.pipeline.view, ANSWER_BYTES, &mut self.pipeline.answers);
         self.pipeline.local.submit();
     }
-
-    /// Executes the pushed operations, grouped with the writes of other requests on this thread.
-    async fn submit_grouped(self) {
-        self.pipeline.local.read(&self.pipeline.view, ANSWER_BYTES, &mut self.pipeline.answers);
-        self.pipeline.local.submit_grouped().await;
-    }
 }

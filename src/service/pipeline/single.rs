@@ -154,7 +154,7 @@ async fn attempt(
 ) -> std::result::Result<Done, Failure> {
     let mut batch = pipeline.begin();
     batch.push_repacked(operation, opened);
-    batch.submit_grouped().await;
+    batch.submit();
 
     loop {
         if let Some(result) = pipeline.answers().result.take() {

@@ -17,7 +17,7 @@ mod invocations;
 mod request_queue;
 mod scores;
 
-use std::sync::{Arc, Weak, atomic::Ordering};
+use std::sync::{Arc, Weak, atomic::Ordering, mpsc};
 
 use embergrid_api::report::slow_writes::WriteStage;
 use embergrid_core::{
@@ -30,18 +30,19 @@ use embergrid_core::{
     worker::{Effect, Forward, Input, RecentWrites, Traffic, Worker},
 };
 use embergrid_net::Lane;
+use embergrid_telemetry::Counter;
 use embergrid_types::{CatalogVersion, Error, MapId, Now, PartitionId, Result, Timestamp};
 use tokio::sync::oneshot;
 
 use self::invocations::Invocations;
 use super::{
-    combiner::Owner,
     drift::Drawn,
     incidents,
     memory::{KeyMemory, name_largest_owners},
     peer, reasons,
     replies::Deliveries,
     shared::Shared,
+    workers::Tick,
 };
 
 /// A message for a worker.
@@ -60,8 +61,8 @@ pub(super) enum Message {
     HasPurged(CatalogVersion, oneshot::Sender<Vec<bool>>),
     /// The fsync that this worker requested has finished.
     Synced,
-    /// Requests a new snapshot of the partition on disk.
-    Compact(PartitionId),
+    /// Requests a new snapshot of the partition on disk. The answer comes once it is taken in memory.
+    Compact(PartitionId, mpsc::Sender<()>),
     /// A backup asks for the tables of one of its passes, as they were at its cut.
     ReadCut {
         cut: CatalogVersion,
@@ -88,6 +89,7 @@ pub(super) struct Driver {
     /// Weak, because the node owns its workers.
     shared: Weak<Shared>,
     worker: Worker,
+    ticks: Arc<Counter>,
     /// None if rows are in memory only.
     journal: Option<Journal>,
     /// Whether this worker has requested an fsync that has not finished yet.
@@ -113,10 +115,10 @@ pub(super) struct Driver {
     effects: Vec<Effect>,
 }
 
-impl Owner for Driver {
+impl Tick for Driver {
     type Message = Message;
 
-    fn handle(&mut self, messages: &mut Vec<Message>) {
+    fn tick(&mut self, messages: &mut Vec<Message>) {
         let Some(shared) = self.shared.upgrade() else { return messages.clear() };
         if shared.guard(|| self.handle_all(&shared, messages)).is_none() {
             // After a panic the worker's state is unreliable, so it handles no more messages.
@@ -130,6 +132,7 @@ impl Driver {
     /// Runs one tick.
     fn handle_all(&mut self, shared: &Arc<Shared>, messages: &mut Vec<Message>) {
         let mut now = shared.now();
+        self.ticks.add(1);
         self.invocations.begin_tick();
 
         if let Some(status) = shared.status.get(self.number) {
@@ -189,6 +192,7 @@ impl Driver {
             shared: Arc::downgrade(shared),
             keys: KeyMemory::default(),
             worker,
+            ticks: shared.metrics.worker_ticks(&number.to_string()),
             journal,
             awaits_sync: false,
             adopted: CatalogVersion::default(),
@@ -230,11 +234,12 @@ impl Driver {
             }
             Message::HasPurged(purge, answer) => drop(answer.send(vec![self.worker.has_purged(purge)])),
             Message::Synced => self.awaits_sync = false,
-            Message::Compact(partition) => {
+            Message::Compact(partition, answer) => {
                 if let Some(journal) = &mut self.journal {
                     journal.snapshot(now, partition, &mut self.worker, &mut self.effects);
                     self.perform_all(shared, now);
                 }
+                let _ = answer.send(());
             }
         }
     }
@@ -345,7 +350,7 @@ impl Driver {
         let has_tasks = self.ready_queue(shared).is_some() || !self.invocations.is_empty();
         if self.worker.has_feeds_left() || has_writes || has_tasks {
             // Continue in another tick, after the messages that have arrived meanwhile.
-            shared.defer_to(self.number, Input::Tick.into());
+            shared.post_to(self.number, Input::Tick);
         }
         self.publish_status(shared, deadline_us);
     }

@@ -24,7 +24,7 @@ use super::{
 };
 use crate::{
     budget::Tenant,
-    runtime::{Grid, driver::Message, threads::outcome},
+    runtime::{Grid, threads::outcome},
     sandbox::{Call, Instance, Module, ScoreRequest, Step},
 };
 
@@ -67,7 +67,7 @@ impl Unfinished {
         let result = grid.run_to_end(progress, &invocation, deadline_us).await;
         let input = Input::Invoked(partition, ticket, result.map_err(|error| failure_of(&processor, error)));
         let shared = &grid.inner.shared;
-        shared.defer_to(shared.worker_of(partition), Message::Input(input));
+        shared.post(partition, input);
     }
 }
 

@@ -6,6 +6,7 @@ use std::{
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
+        mpsc::{self, RecvTimeoutError},
     },
     thread::{self, JoinHandle},
     time::Duration,
@@ -16,7 +17,7 @@ use embergrid_core::{
     storage::{File, Storage, Task},
     worker::{Input, LogRead},
 };
-use embergrid_types::{Error, Result};
+use embergrid_types::{Error, PartitionId, Result};
 use parking_lot::{Condvar, Mutex};
 
 use crate::runtime::{driver::Message, shared::Shared};
@@ -147,11 +148,20 @@ impl StorageHandle {
             match due {
                 // The same snapshot has just failed.
                 Some(_) if due == last => thread::sleep(PAUSE),
-                Some(partition) => shared.post(partition, Message::Compact(partition)),
+                Some(partition) => self.request_snapshot(shared, partition),
                 None => {}
             }
             last = if due == last { None } else { due };
         }
+    }
+
+    /// Asks a worker for a snapshot, and waits until it is taken. Until then, the same one would stay due.
+    fn request_snapshot(&self, shared: &Shared, partition: PartitionId) {
+        let (answer, taken) = mpsc::channel();
+        shared.post_background(partition, Message::Compact(partition, answer));
+
+        // The workers stop before this thread does, so the answer may never come.
+        while self.is_running() && taken.recv_timeout(PAUSE) == Err(RecvTimeoutError::Timeout) {}
     }
 
     /// Runs a task, and sends its receipt to the partition. Returns false if it has to be run again later.

@@ -78,9 +78,6 @@ impl LocalSpec {
     }
 
     /// Passes a request to the feed of a partition on this node.
-    ///
-    /// The request is deferred, so that a worker gets those of many subscribers together and handles them
-    /// within its budget.
     fn send(&self, shared: &Shared, partition: PartitionId, request: Request) {
         let LocalSpec { id, kinds, credits, snapshot_credits, .. } = *self;
         let input = match request {
@@ -90,7 +87,7 @@ impl LocalSpec {
             }
             Request::Credit(credits) => feed::Input::Credit { id, credits },
         };
-        shared.defer_to(shared.worker_of(partition), Input::Feed(partition, input).into());
+        shared.post(partition, Input::Feed(partition, input));
     }
 }
 
@@ -98,7 +95,7 @@ impl LocalSpec {
 fn unsubscribe(shared: &Shared, id: SubscriberId) {
     shared.subscribers.remove(id);
     for worker in 0..shared.status.len() {
-        shared.defer_to(worker, Input::Unsubscribe(id).into());
+        shared.post_to(worker, Input::Unsubscribe(id));
     }
 }
 

@@ -31,9 +31,6 @@ pub(super) async fn execute(
     tracer: Arc<WriteTracer>,
     mut batch: ForwardedBatch,
 ) -> Result<ForwardedReplies> {
-    // A node that is shutting down waits for this guard before it says goodbye to its peers.
-    let _under_way = grid.delay_goodbye();
-
     // The sender may know a map that this node has not seen yet.
     let known = batch.catalog;
     grid.adopt(known).await?;

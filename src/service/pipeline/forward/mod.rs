@@ -14,6 +14,7 @@ mod outgoing;
 use std::{collections::BTreeSet, sync::Arc};
 
 use embergrid_client::wire::TraceParent;
+use embergrid_control::task_error;
 use embergrid_core::partition::View;
 use embergrid_net::{Call, Net, Raw};
 use embergrid_node::{
@@ -22,6 +23,7 @@ use embergrid_node::{
 };
 use embergrid_types::{CatalogVersion, MapId, SchemaId, SessionId};
 use serde::{Deserialize, Serialize};
+use tokio::task::JoinSet;
 
 pub(super) use self::outgoing::Forwarder;
 use super::idempotency::KeyedWrite;
@@ -120,6 +122,22 @@ pub(crate) fn serve(grid: &Grid, net: &Net, throttle: &Arc<Throttle>, tracer: &A
         let grid = grid.upgrade();
         let throttle = throttle.clone();
         let tracer = tracer.clone();
-        async move { incoming::execute(grid?, &throttle, tracer, batch).await }
+        async move {
+            let grid = grid?;
+            // A node that is shutting down waits for this guard before it says goodbye to its peers.
+            let _under_way = grid.delay_goodbye();
+
+            // Like the requests of this node's own clients, the batch runs on a worker thread. This thread carries
+            // Raft and the heartbeats, which long batches must not delay.
+            let threads = grid.worker_threads();
+            let thread = threads[fastrand::usize(..threads.len())].clone();
+            let execution = async move { incoming::execute(grid, &throttle, tracer, batch).await };
+
+            // Dropping the set cancels the task, as happens at the caller's deadline.
+            let mut task = JoinSet::new();
+            task.spawn_on(execution, &thread);
+            let ended = task.join_next().await.expect("the set has a task");
+            ended.map_err(|error| task_error("a forwarded batch has failed", &error))?
+        }
     });
 }
