@@ -48,7 +48,7 @@ pub(super) async fn rows(target: &Target<'_>) -> Result<JobPart> {
         part.tally.done += 1;
         Ok(Some((row.size(), Key::from_packed(row.key())?)))
     };
-    while let Some(keys) = next_batch(&mut rows, target.pass.batch_rows, &mut select).await? {
+    while let Some(keys) = next_batch(&mut rows, target.pass.batch_rows(), &mut select).await? {
         target.store(JobWork::Erase(eraser.clone(), EraseStep::Rows(keys))).await?;
     }
     remove_latest_rows(target, &eraser).await?;
@@ -76,7 +76,7 @@ async fn remove_latest_rows(target: &Target<'_>, eraser: &Arc<Eraser>) -> Result
         let is_erased = eraser.owns_window_state(target.map.map.id, entity.payload());
         Ok(is_erased.then_some((row.size(), entity)))
     };
-    while let Some(entities) = next_batch(&mut rows, target.pass.batch_rows, &select).await? {
+    while let Some(entities) = next_batch(&mut rows, target.pass.batch_rows(), &select).await? {
         target.submit(JobWork::Erase(eraser.clone(), EraseStep::LatestRows(entities))).await?;
     }
     Ok(())
@@ -116,7 +116,7 @@ pub(super) async fn windows(target: &Target<'_>) -> Result<JobPart> {
             Ok(Some((state.size(), is_affected.then_some(key))))
         };
 
-        while let Some(batch) = next_batch(&mut states, target.pass.batch_rows, &select).await? {
+        while let Some(batch) = next_batch(&mut states, target.pass.batch_rows(), &select).await? {
             let keys: Vec<_> = batch.into_iter().flatten().collect();
             if !keys.is_empty() {
                 part.tally.done += keys.len() as u64;
@@ -144,7 +144,7 @@ pub(super) async fn copies(target: &Target<'_>) -> Result<JobPart> {
         };
         Ok(Some((row.size(), Amendment::new(&row, cleared))))
     };
-    while let Some(batch) = next_batch(&mut rows, target.pass.batch_rows, &mut select).await? {
+    while let Some(batch) = next_batch(&mut rows, target.pass.batch_rows(), &mut select).await? {
         part.tally.done += batch.len() as u64;
         target.amend(Copies(eraser.clone()), batch).await?;
     }

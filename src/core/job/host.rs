@@ -46,6 +46,11 @@ pub trait Host: Send + Sync {
     /// many as fit into a bounded amount of memory, and at least one. A row that does not exist is `None`.
     fn read_rows<'a>(&'a self, wanted: &'a [WantedRow]) -> HostFuture<'a, Vec<Option<Record>>>;
 
+    /// Whether clients have lately sent requests whose latency matters.
+    fn has_live_requests(&self) -> bool {
+        false
+    }
+
     /// The number of rows that the model of a binding, which ties it to a map, can score without occupying a
     /// thread for long.
     fn rows_per_batch(&self, binding: &Compiled) -> Result<usize>;

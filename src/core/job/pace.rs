@@ -32,10 +32,10 @@ pub(super) async fn yield_now() {
 pub(super) struct TimeSlice(u64);
 
 impl TimeSlice {
-    /// Counts one item that has taken `steps`, and yields every few milliseconds.
+    /// Counts one item that has taken `steps`, and yields about once a millisecond.
     pub(super) async fn spend(&mut self, steps: u64) {
         self.0 += ITEM_STEPS + steps;
-        if self.0 >= 4 * SLICE_STEPS {
+        if self.0 >= SLICE_STEPS {
             self.0 = 0;
             yield_now().await;
         }

@@ -30,6 +30,8 @@ use crate::{
 
 /// The delays between the attempts of one step.
 pub(super) const RETRY: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(250));
+/// The most rows in one batch while the node serves live requests.
+const SHORT_BATCH_ROWS: usize = 64;
 /// A pass is stalled when the same transient error has stopped it for this many seconds.
 const STALL_SECONDS: u64 = 60;
 
@@ -44,7 +46,7 @@ pub struct Pass {
     /// The number of partitions in the cluster.
     pub partition_count: u16,
     /// The most rows in one batch, and so in one log entry.
-    pub batch_rows: usize,
+    pub max_batch_rows: usize,
     /// The memory, in bytes, that a replay, which computes the features of stored rows, may use for events.
     /// It may use as much again for the values of its rows.
     pub budget: usize,
@@ -80,6 +82,16 @@ impl Pass {
     /// has read is outdated. Any other error pauses the job.
     pub fn starts_over(error: &Error) -> bool {
         error.is_transient() || error.class == Class::Conflict
+    }
+
+    /// The most rows in the next batch. A live write may have to wait for one batch at its primary and for one
+    /// at its backup, so batches are short while there are any.
+    pub(super) fn batch_rows(&self) -> usize {
+        if self.host.has_live_requests() {
+            self.max_batch_rows.min(SHORT_BATCH_ROWS)
+        } else {
+            self.max_batch_rows
+        }
     }
 
     /// The job's map.

@@ -88,7 +88,7 @@ impl Sweep<'_> {
         while rows.len() > 0 || in_flight.is_some() {
             // Score the next batch, and submit it without waiting for the reply.
             let model_rows = pass.retry(|| ready(pass.host.rows_per_batch(&self.scoring.binding))).await?;
-            let max_rows = model_rows.min(pass.batch_rows);
+            let max_rows = model_rows.min(pass.batch_rows());
             let batch = next_batch(&mut rows, max_rows, |row, steps| self.select(row, steps));
             let submitted = match batch.await {
                 Ok(Some(batch)) => {

@@ -112,7 +112,7 @@ pub(crate) async fn send_events(
         let bytes = amendment.as_ref().map_or(0, Amendment::size);
         Ok(Some((bytes, amendment)))
     };
-    while let Some(batch) = next_batch(&mut rows, target.pass.batch_rows, &mut select).await? {
+    while let Some(batch) = next_batch(&mut rows, target.pass.batch_rows(), &mut select).await? {
         target.amend(Seed, batch.into_iter().flatten().collect()).await?;
     }
     Ok(part)

@@ -57,7 +57,7 @@ impl Recorder {
         let view = Arc::new(View::compile(&catalog).unwrap());
         let log = Mutex::new(Log { now: bench.now(), ..Log::default() });
         let host = Arc::new(Recorder { reader: bench.core.reader(), view: view.clone(), log });
-        (host.clone(), Pass { host, job, view, partition_count: 1, batch_rows: 2, budget: usize::MAX })
+        (host.clone(), Pass { host, job, view, partition_count: 1, max_batch_rows: 2, budget: usize::MAX })
     }
 
     pub(crate) fn with_any_job(bench: &Bench, map: &str) -> (Arc<Self>, Pass) {

@@ -50,7 +50,7 @@ pub(super) async fn update(target: &Target<'_>) -> Result<JobPart> {
     let failure = loop {
         // This only selects candidates. The primary evaluates the condition again, because a row may change
         // meanwhile.
-        let batch = next_batch(&mut rows, pass.batch_rows / ROW_COST, |row, steps| {
+        let batch = next_batch(&mut rows, pass.batch_rows() / ROW_COST, |row, steps| {
             if !plan.filter.matches(&row, steps)? {
                 return Ok(None);
             }

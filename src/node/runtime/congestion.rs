@@ -63,10 +63,13 @@ impl Congestion {
 }
 
 impl Grid {
-    /// Records the activity of a client. Those without a session cannot be told apart, and always count as
-    /// several.
-    pub fn note_client(&self, session: SessionId) {
-        self.inner.shared.congestion.note_client(session, self.mono_us());
+    /// Records a client's request with so many operations. Clients without a session cannot be told apart, and
+    /// always count as several.
+    pub fn note_request(&self, session: SessionId, operations: usize) {
+        let shared = &self.inner.shared;
+        let now_us = self.mono_us();
+        shared.congestion.note_client(session, now_us);
+        shared.live_requests.note(operations, now_us);
     }
 
     /// Whether several clients have been active lately.

@@ -9,6 +9,7 @@
 
 mod alarm;
 mod authority;
+mod background;
 mod backup;
 mod blobs;
 mod call;

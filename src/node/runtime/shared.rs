@@ -34,6 +34,7 @@ use tokio::{
 
 use super::{
     alarm::Alarm,
+    background::LiveRequests,
     clock::Clock,
     comparison::Shadows,
     congestion::Congestion,
@@ -100,6 +101,7 @@ pub(super) struct Shared {
     pub(super) budget: Budget,
     pub(super) connections: Connections,
     pub(super) congestion: Congestion,
+    pub(super) live_requests: LiveRequests,
     /// Tries new revisions of models on live writes, without serving their scores.
     pub(super) shadows: Shadows,
     pub(super) subscribers: Subscribers,

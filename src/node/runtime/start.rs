@@ -315,6 +315,7 @@ async fn start_workers(
         worker_threads: handles(&worker_threads),
         connections: Connections::default(),
         congestion: Default::default(),
+        live_requests: Default::default(),
         shadows: Shadows::start()?,
         subscribers: Subscribers::new(started.incarnation, budget.ceiling(MemoryOwner::Events)),
         budget,

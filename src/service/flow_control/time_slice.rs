@@ -10,12 +10,14 @@ use std::{
     pin::Pin,
     sync::Arc,
     task::{Context, Poll},
+    time::Duration,
 };
 
 use embergrid_definitions::expr::{SLICE_STEPS, StepBudget};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     task::{JoinHandle, yield_now},
+    time::sleep,
 };
 
 thread_local! {
@@ -29,9 +31,12 @@ thread_local! {
 struct Pause(Option<JoinHandle<()>>);
 
 impl Pause {
-    /// Starts a pause, or polls the current one.
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let pause = self.0.get_or_insert_with(|| tokio::spawn(yield_now()));
+    /// Polls the current pause, or starts one that lasts for at least `duration`, if that returns any.
+    fn poll(&mut self, cx: &mut Context<'_>, duration: impl FnOnce() -> Option<Duration>) -> Poll<()> {
+        let pause = self.0.get_or_insert_with(|| match duration() {
+            Some(duration) => tokio::spawn(sleep(duration)),
+            None => tokio::spawn(yield_now()),
+        });
         Pin::new(pause).poll(cx).map(|_| self.0 = None)
     }
 }
@@ -44,6 +49,8 @@ pub(crate) struct SessionSlices {
     batch_work: u64,
     /// The time that the batches of this slice have taken.
     spent_us: u64,
+    /// Whether the present frame is background work, which gives way to the live requests of other clients.
+    gives_way: bool,
     pause: Pause,
 }
 
@@ -52,17 +59,27 @@ impl SessionSlices {
     const SLICE_US: u64 = 1_000;
     /// The time that a batch should take. With shorter ones, replication sends more and smaller frames.
     const BATCH_US: u64 = 2_000;
+    /// The time that a batch should take while the session gives way. Such a batch is a slice of its own.
+    const SHORT_BATCH_US: u64 = 250;
     /// The least work of a full batch. The time of a smaller one is mostly overhead, and tells no speed.
     const MIN_WORK: u64 = 256;
     /// The most work of a batch, since the next operations may be much slower than the last.
     const MAX_WORK: u64 = 4 << 10;
 
     pub(crate) fn new() -> Self {
-        SessionSlices { batch_work: Self::MAX_WORK, spent_us: 0, pause: Pause::default() }
+        SessionSlices { batch_work: Self::MAX_WORK, spent_us: 0, gives_way: false, pause: Pause::default() }
+    }
+
+    /// Sets whether the next batches give way to the live requests of other clients.
+    pub(crate) fn set_gives_way(&mut self, gives_way: bool) {
+        self.gives_way = gives_way;
     }
 
     /// The work at which the next batch is full, if it may take `slack` times as long as usual.
     pub(crate) fn batch_work(&self, slack: u64) -> u64 {
+        if self.gives_way {
+            return (self.batch_work * Self::SHORT_BATCH_US / Self::BATCH_US).max(Self::MIN_WORK);
+        }
         (self.batch_work * slack).min(Self::MAX_WORK)
     }
 
@@ -79,12 +96,20 @@ impl SessionSlices {
         self.spent_us = 0;
     }
 
-    /// Waits for the next slice, if this one is used up.
-    pub(crate) fn poll_slice(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        if self.spent_us < Self::SLICE_US {
+    /// Waits for the next slice, if this one is used up. A session that gives way then calls `offer_core`, and
+    /// pauses for the time that it returns.
+    pub(crate) fn poll_slice(
+        &mut self,
+        cx: &mut Context<'_>,
+        offer_core: impl FnOnce() -> Option<Duration>,
+    ) -> Poll<()> {
+        let is_used_up = if self.gives_way { self.spent_us > 0 } else { self.spent_us >= Self::SLICE_US };
+        if !is_used_up {
             return Poll::Ready(());
         }
-        self.pause.poll(cx).map(|()| self.spent_us = 0)
+
+        let duration = || if self.gives_way { offer_core() } else { None };
+        self.pause.poll(cx, duration).map(|()| self.spent_us = 0)
     }
 }
 
@@ -136,8 +161,8 @@ mod tests {
         let mut pause = Pause::default();
         let other = tokio::spawn(async {});
         let mut cx = Context::from_waker(std::task::Waker::noop());
-        assert!((0..3).all(|_| pause.poll(&mut cx).is_pending()));
-        std::future::poll_fn(|cx| pause.poll(cx)).await;
+        assert!((0..3).all(|_| pause.poll(&mut cx, || None).is_pending()));
+        std::future::poll_fn(|cx| pause.poll(cx, || None)).await;
         assert!(other.is_finished());
     }
 
@@ -159,12 +184,32 @@ mod tests {
         slices.record(4, SessionSlices::SLICE_US);
         slices.end();
         for _ in 0..2 {
-            assert!(slices.poll_slice(&mut cx).is_ready());
+            assert!(slices.poll_slice(&mut cx, || None).is_ready());
             slices.record(4, SessionSlices::SLICE_US / 2);
         }
-        assert!(slices.poll_slice(&mut cx).is_pending());
-        std::future::poll_fn(|cx| slices.poll_slice(cx)).await;
-        assert!(slices.poll_slice(&mut cx).is_ready());
+        assert!(slices.poll_slice(&mut cx, || None).is_pending());
+        std::future::poll_fn(|cx| slices.poll_slice(cx, || None)).await;
+        assert!(slices.poll_slice(&mut cx, || None).is_ready());
+    }
+
+    #[tokio::test]
+    async fn a_session_that_gives_way_has_short_batches_and_offers_its_core_after_each() {
+        let mut slices = SessionSlices::new();
+        slices.set_gives_way(true);
+        assert_eq!(slices.batch_work(1), SessionSlices::MAX_WORK / 8);
+
+        let mut offers = 0;
+        for _ in 0..3 {
+            slices.record(4, 1);
+            std::future::poll_fn(|cx| {
+                slices.poll_slice(cx, || {
+                    offers += 1;
+                    None
+                })
+            })
+            .await;
+        }
+        assert_eq!(offers, 3);
     }
 
     #[tokio::test]

@@ -275,7 +275,7 @@ async fn attempt(
 
 /// Submits the operations that have no final answer.
 fn submit(pipeline: &mut Pipeline<Vec<SingleAnswer<'_>>>, map: &MapView, window: &[BulkOperation]) {
-    let mut batch = pipeline.begin();
+    let mut batch = pipeline.begin(window.len());
     for (tag, BulkOperation { key, verb, keyed }) in (0..).zip(window) {
         let result = &mut batch.pipeline.answers[tag as usize].result;
         if matches!(result, None | Some(Err(Failure::Transient(_)))) {

@@ -120,15 +120,15 @@ impl<S: AnswerSink> Pipeline<S> {
         self.acknowledged_below = self.acknowledged_below.max(below);
     }
 
-    /// Begins a batch of operations.
-    pub(super) fn begin(&mut self) -> Batch<'_, S> {
-        self.begin_since(self.grid.mono_us())
+    /// Begins a batch for a request with so many operations.
+    pub(super) fn begin(&mut self, operations: usize) -> Batch<'_, S> {
+        self.begin_since(self.grid.mono_us(), operations)
     }
 
-    /// Begins a batch of operations that arrived at `arrived_us`. Their deadlines and durations count from
-    /// then.
-    pub(super) fn begin_since(&mut self, arrived_us: u64) -> Batch<'_, S> {
-        self.grid.note_client(self.session);
+    /// Like [`begin`](Self::begin), for a request that arrived at `arrived_us`. The deadlines and durations of
+    /// its operations count from then.
+    pub(super) fn begin_since(&mut self, arrived_us: u64, operations: usize) -> Batch<'_, S> {
+        self.grid.note_request(self.session, operations);
         Batch { pipeline: self, now_us: arrived_us }
     }
 

@@ -21,7 +21,6 @@
 use std::{
     mem,
     sync::{Arc, LazyLock},
-    thread,
 };
 
 use embergrid_catalog::supervisor::MemoryOwner;
@@ -172,8 +171,11 @@ pub(super) async fn read<S: Scanner>(
         reader.work(INLINE_STEPS, (INLINE_STEPS / OPEN_STEPS) as usize)?;
     }
     while !reader.is_done() {
-        reader = in_slices(reader, |reader, steps| reader.work(steps, usize::MAX).map(|()| reader.is_done()))
-            .await?;
+        let grid = reader.grid.clone();
+        reader = in_slices(grid, reader, |reader, steps| {
+            reader.work(steps, usize::MAX).map(|()| reader.is_done())
+        })
+        .await?;
     }
 
     let grid = reader.grid.clone();
@@ -185,6 +187,7 @@ pub(super) async fn read<S: Scanner>(
 /// Runs up to [`SLICES_PER_PAGE`] time slices of `work` on a blocking thread. `work` gets the steps of a
 /// slice, and returns whether it is done.
 pub(super) async fn in_slices<T: Send + 'static>(
+    grid: Grid,
     mut state: T,
     work: fn(&mut T, u64) -> Result<bool>,
 ) -> Result<T> {
@@ -193,9 +196,7 @@ pub(super) async fn in_slices<T: Send + 'static>(
             if work(&mut state, SCAN_SLICE_STEPS)? {
                 break;
             }
-            // Scans may occupy all cores, and the threads that serve requests must not wait until the
-            // operating system preempts one.
-            thread::yield_now();
+            grid.give_way();
         }
         Ok(state)
     })

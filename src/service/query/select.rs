@@ -199,7 +199,7 @@ impl Scanner for SelectScanner {
         let mut scored = ScoredRows { plan: self.plan.clone(), partial: page.partial, rest };
         scored.work(INLINE_STEPS)?;
         while !scored.is_done() {
-            scored = in_slices(scored, ScoredRows::work).await?;
+            scored = in_slices(grid.clone(), scored, ScoredRows::work).await?;
         }
 
         let added = &records[..records.len() - scored.rest.len()];

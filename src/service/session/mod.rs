@@ -49,6 +49,9 @@ use crate::{
 const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
 /// The fixed work of an operation, in addition to the bytes of its update text.
 const OPERATION_WORK: u64 = 4;
+/// A frame with so many operations is part of a bulk load. The concurrent callers of an application seldom fill
+/// one.
+const BULK_LOAD_LEN: usize = 256;
 /// The approximate memory of an operation in flight, excluding its key and value.
 const OPERATION_BYTES: usize = 256;
 /// Operations in flight do not count against the memory budget while their total is at most this.
@@ -194,7 +197,7 @@ impl Stream for Session {
 
         loop {
             if this.has_operations() || this.statements.has_queued() {
-                ready!(this.slices.poll_slice(cx));
+                ready!(this.slices.poll_slice(cx, || this.grid.offer_core()));
             }
 
             // If the session is already throttled, `execute` polls the permit, which will wake this task. A
@@ -302,10 +305,19 @@ impl Session {
         self.frame_us = self.grid.mono_us();
         self.pipeline.acknowledge(frame.acknowledged_below);
 
-        let batch_len = (self.slices.batch_work(self.grid.slack()) / OPERATION_WORK) as usize;
-        let order = || PartitionOrder::new(&self.grid.view(), self.grid.partition_count());
         let elements = frame.ops.elements();
         self.frame_len = elements.count_up_to(MAX_COUNTED_LEN);
+
+        // A bulk load gives way to the live requests of other clients. This client's own come in the same
+        // stream, so shorter slices would only delay them.
+        let gives_way = self.frame_len == MAX_COUNTED_LEN
+            && self.grid.is_shared()
+            && self.grid.has_live_requests()
+            && elements.count_up_to(BULK_LOAD_LEN) == BULK_LOAD_LEN;
+        self.slices.set_gives_way(gives_way);
+
+        let batch_len = (self.slices.batch_work(self.grid.slack()) / OPERATION_WORK) as usize;
+        let order = || PartitionOrder::new(&self.grid.view(), self.grid.partition_count());
         self.ops = OperationQueue::new(elements, batch_len, order);
 
         if !frame.statements.is_empty() {
@@ -354,7 +366,7 @@ impl Session {
 
         self.pipeline.refresh();
         let cluster = self.grid.cluster();
-        let mut batch = self.pipeline.begin_since(self.frame_us);
+        let mut batch = self.pipeline.begin_since(self.frame_us, self.frame_len);
         while work < max_work
             && batch.has_capacity()
             && let Some(element) = self.ops.pop()

@@ -65,7 +65,7 @@ pub(super) async fn fold_and_swap(
             pulled: Some(stream),
         });
 
-        if batch.len() >= target.pass.batch_rows || bytes >= BATCH_BYTES {
+        if batch.len() >= target.pass.batch_rows() || bytes >= BATCH_BYTES {
             swap(target, rebuild, std::mem::take(&mut batch)).await?;
             bytes = 0;
         }

@@ -40,7 +40,7 @@ pub(crate) async fn store(
 
     let mut rows = rows.into_iter();
     let with_size = |row: ReplayedRow, _: &StepBudget| Ok(Some((row.record.size(), row)));
-    while let Some(batch) = next_batch(&mut rows, target.pass.batch_rows, with_size).await? {
+    while let Some(batch) = next_batch(&mut rows, target.pass.batch_rows(), with_size).await? {
         let mut batch = Batch::new(target.map, mode, batch);
         while !batch.rows.is_empty() {
             let complete = batch.look_up(target).await?;

@@ -160,7 +160,7 @@ impl<'a> StateCheck<'a> {
             bytes += state.size();
             batch.push(Rebuilt { id, plan, state, pulled, offset: 0, horizon });
 
-            if batch.len() >= self.pass.batch_rows || bytes >= BATCH_BYTES {
+            if batch.len() >= self.pass.batch_rows() || bytes >= BATCH_BYTES {
                 self.compare_batch(target, journal, std::mem::take(&mut batch)).await?;
                 bytes = 0;
             }

@@ -29,8 +29,7 @@ use tokio::{
 use super::{backtest_sums::BacktestSums, host::NodeHost};
 use crate::runtime::Grid;
 
-/// The rows that are committed as one entry. Large enough for efficient scoring and replication, and small
-/// enough not to delay concurrent writes.
+/// The most rows that are committed as one entry. That is enough for efficient scoring and replication.
 const BATCH_ROWS: usize = 256;
 /// The bounds of a node's memory budget, in bytes. Between them, it is a quarter of what the node has left.
 const MIN_BUDGET: u64 = 16 << 20;
@@ -165,7 +164,7 @@ async fn run_pass(host: &Arc<NodeHost>, partitions: Vec<PartitionId>, shares: &S
         job: job.clone(),
         view: grid.view(),
         partition_count: grid.catalog().partition_count,
-        batch_rows: BATCH_ROWS,
+        max_batch_rows: BATCH_ROWS,
         budget: node_budget as usize * taken / slots(grid),
     };
 

@@ -84,6 +84,10 @@ impl Host for NodeHost {
         remote::read_rows(&self.grid, keys).boxed()
     }
 
+    fn has_live_requests(&self) -> bool {
+        self.grid.has_live_requests()
+    }
+
     fn rows_per_batch(&self, binding: &Compiled) -> Result<usize> {
         Ok(self.grid.inner.shared.models.require(&binding.model.load_key)?.rows_within(BATCH_US))
     }

@@ -11,6 +11,8 @@ mod host;
 mod remote;
 mod schedule;
 
+use std::sync::Arc;
+
 pub(super) use driver::run;
 use embergrid_catalog::{Command, JobChange, JobTally};
 use embergrid_core::{
@@ -58,13 +60,18 @@ impl Shared {
         self.read(partition, |reader| Ok::<_, Error>(reader.clone()))
     }
 
-    /// Runs `work` on the score pool, at low priority.
+    /// Runs `work` on the score pool, at low priority, as one slice of [background work](super::background).
     pub(super) async fn in_background<T: Send + 'static>(
-        &self,
+        self: &Arc<Self>,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T> {
         let (sender, done) = tokio::sync::oneshot::channel();
-        self.pool.run_later(move || drop(sender.send(work())));
+        let shared = self.clone();
+        self.pool.run_later(move || {
+            let output = work();
+            shared.give_way();
+            drop(sender.send(output));
+        });
         done.await.map_err(|_| Error::shutting_down())
     }
 }

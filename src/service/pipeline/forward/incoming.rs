@@ -62,7 +62,8 @@ pub(super) async fn execute(
 /// Waits until the throttle admits the batch, if it is a bulk write and this node is congested. The wait
 /// counts against the deadlines of its operations.
 async fn admit(grid: &Grid, throttle: &Arc<Throttle>, batch: &mut ForwardedBatch) -> Option<Permit> {
-    grid.note_client(batch.session);
+    // Only the writes of a batch are counted in advance, so one of reads is taken for a live request.
+    grid.note_request(batch.session, batch.writes);
     if batch.writes < MIN_BULK_LEN {
         return None;
     }

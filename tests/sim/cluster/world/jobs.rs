@@ -217,7 +217,7 @@ impl World {
             job: job.clone(),
             view: self.view.clone(),
             partition_count: PARTITIONS,
-            batch_rows: if self.plan.processors {
+            max_batch_rows: if self.plan.processors {
                 self.dice.between(2, 16) as usize
             } else {
                 self.dice.one_of(&[32, 256])

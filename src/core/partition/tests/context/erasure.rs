@@ -116,8 +116,14 @@ impl Payments {
             let job = map.last_job();
             let view = Arc::new(View::compile(map.catalog()).unwrap());
             let node = Arc::new(Node(Mutex::new(map)));
-            let pass =
-                Pass { host: node.clone(), job, view, partition_count: 1, batch_rows: 2, budget: usize::MAX };
+            let pass = Pass {
+                host: node.clone(),
+                job,
+                view,
+                partition_count: 1,
+                max_batch_rows: 2,
+                budget: usize::MAX,
+            };
             assert_eq!(finish(pass.run(vec![PartitionId(0)])), Ok(()));
             Arc::into_inner(node).unwrap().0.into_inner()
         })
