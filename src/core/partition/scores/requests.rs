@@ -142,7 +142,11 @@ pub(crate) struct ScoreSet {
 impl ScoreSet {
     /// A set for the bindings that are to score a row, given in topological order. None is requested yet.
     pub(crate) fn of<'a>(bindings: impl Iterator<Item = &'a Arc<Compiled>>) -> Self {
-        ScoreSet { slots: bindings.map(|binding| (binding.clone(), ScoreSlot::Waiting)).collect() }
+        let mut slots = SmallVec::new();
+        for binding in bindings {
+            slots.push((binding.clone(), ScoreSlot::Waiting));
+        }
+        ScoreSet { slots }
     }
 
     /// All bindings of the set.
@@ -161,24 +165,37 @@ impl ScoreSet {
     ///
     /// A stage lasts as long as one of its unanswered bindings is within its own deadline.
     pub(crate) fn stage_deadline_us(&self) -> Option<u64> {
-        let stages = self.stages();
-        let deadline_us = |index: usize| self.total_deadline_us(index, &stages);
-
-        let requested =
-            (0..stages.len()).filter(|index| matches!(self.slots[*index].1, ScoreSlot::Requested(_)));
-        if let Some(latest_us) = requested.map(deadline_us).max() {
-            return Some(latest_us);
+        let mut in_flight_us = None;
+        let mut next_us = None;
+        for (index, (_, slot)) in self.slots.iter().enumerate() {
+            if matches!(slot, ScoreSlot::Requested(_)) {
+                in_flight_us = in_flight_us.max(Some(self.total_deadline_us(index)));
+            } else if self.is_ready(index) {
+                next_us = next_us.max(Some(self.total_deadline_us(index)));
+            }
         }
-        (0..stages.len()).filter(|index| self.is_ready(*index)).map(deadline_us).max()
+        in_flight_us.or(next_us)
     }
 
     /// The deadline of the binding at `index`, counted from the start of the first stage: its own, plus the
     /// longest one of each earlier stage.
-    fn total_deadline_us(&self, index: usize, stages: &[usize]) -> u64 {
+    #[inline]
+    fn total_deadline_us(&self, index: usize) -> u64 {
         let (binding, _) = &self.slots[index];
-        let mut total_us = binding.deadline_us;
+        // A binding that reads no score is in the first stage. So only chains have to derive their stages.
+        if binding.score_inputs.is_empty() {
+            return binding.deadline_us;
+        }
+        binding.deadline_us.saturating_add(self.earlier_stages_us(index))
+    }
+
+    /// The sum of the longest deadlines of the stages before that of the binding at `index`.
+    #[cold]
+    fn earlier_stages_us(&self, index: usize) -> u64 {
+        let stages = self.stages();
+        let mut total_us = 0_u64;
         for earlier_stage in 0..stages[index] {
-            let members = self.bindings().zip(stages).filter(|(_, stage)| **stage == earlier_stage);
+            let members = self.bindings().zip(&stages).filter(|(_, stage)| **stage == earlier_stage);
             let longest_us = members.map(|(member, _)| member.deadline_us).max().unwrap_or(0);
             total_us = total_us.saturating_add(longest_us);
         }
