@@ -181,9 +181,11 @@ fn connector(tls: &ClientConfig) -> Connector {
 }
 
 fn insert_header(headers: &mut HeaderMap, name: &str, value: &str) -> Result<()> {
-    let (Ok(parsed), Ok(value)) = (HeaderName::try_from(name), HeaderValue::try_from(value)) else {
-        return Err(Error::invalid(format!("the HTTP header `{name}` has an invalid name or value")));
-    };
+    // An invalid name is not quoted. After a typo such as `Authorization: Basic cHc=`, it contains a secret.
+    let parsed =
+        HeaderName::try_from(name).map_err(|_| Error::invalid("an HTTP header has an invalid name"))?;
+    let value = HeaderValue::try_from(value)
+        .map_err(|_| Error::invalid(format!("the HTTP header `{name}` has an invalid value")))?;
     headers.insert(parsed, value);
     Ok(())
 }

@@ -20,9 +20,11 @@ pub(super) fn read(endpoint: Option<&str>, environment: &Environment) -> Result<
         variable(&format!("OTEL_EXPORTER_OTLP_TRACES_{suffix}"))
             .or_else(|| variable(&format!("OTEL_EXPORTER_OTLP_{suffix}")))
     };
-    let is_set_to = |name, value| variable(name).is_some_and(|found| found.eq_ignore_ascii_case(value));
 
-    if is_set_to("OTEL_SDK_DISABLED", "true") || is_set_to("OTEL_TRACES_EXPORTER", "none") {
+    let is_disabled = variable("OTEL_SDK_DISABLED").is_some_and(|value| value.eq_ignore_ascii_case("true"));
+    let exporters = variable("OTEL_TRACES_EXPORTER").unwrap_or("otlp");
+    let has_otlp = exporters.split(',').any(|name| name.trim().eq_ignore_ascii_case("otlp"));
+    if is_disabled || !has_otlp {
         return Ok(None);
     }
 
@@ -90,6 +92,8 @@ mod tests {
         assert_eq!(url(Some("http://set"), &[BASE, TRACES]).unwrap(), "http://set/v1/traces");
         assert_eq!(url(Some("http://set"), &[("OTEL_SDK_DISABLED", "TRUE")]), None);
         assert_eq!(url(None, &[BASE, ("OTEL_TRACES_EXPORTER", "none")]), None);
+        assert_eq!(url(None, &[BASE, ("OTEL_TRACES_EXPORTER", "zipkin")]), None);
+        assert!(url(None, &[BASE, ("OTEL_TRACES_EXPORTER", "console, otlp")]).is_some());
     }
 
     #[test]

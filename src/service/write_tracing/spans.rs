@@ -16,13 +16,13 @@ use super::{
     otlp::{KIND_CLIENT, KIND_INTERNAL, KIND_SERVER, KeyValue, STATUS_ERROR, Span, Status},
 };
 
-/// The spans of a group of writes under `parent`. `origin_us` is the Unix time at which the monotonic clock
+/// The spans of a group of writes under `parent`. `clock_start_us` is the Unix time at which the monotonic clock
 /// started.
-pub(super) fn of_writes(group: &WriteGroup, parent: TraceParent, origin_us: u64) -> Vec<Span> {
+pub(super) fn of_writes(group: &WriteGroup, parent: TraceParent, clock_start_us: u64) -> Vec<Span> {
     let kind = group.first.kind.name();
     let map = &group.map.map.name;
     let own = child_of(parent);
-    let mut start_us = origin_us + group.first.arrived_us;
+    let mut start_us = clock_start_us + group.first.arrived_us;
 
     let mut write =
         span(parent, own, format!("{kind} {map}"), KIND_SERVER, start_us..start_us + group.total_us());
@@ -83,8 +83,8 @@ impl ForwardSpans {
     /// Exports the spans, once the call to `node` has ended, or has failed with an error of this class.
     pub(crate) fn end(self, tracer: &WriteTracer, grid: &Grid, node: NodeId, error: Option<Class>) {
         for ForwardSpan { parent, own, since_us } in self.0 {
-            let origin_us = tracer.clock.start_unix_us();
-            let unix_us = origin_us + since_us..origin_us + grid.mono_us();
+            let clock_start_us = tracer.clock.start_unix_us();
+            let unix_us = clock_start_us + since_us..clock_start_us + grid.mono_us();
 
             let mut forward = span(parent, own, "forward".to_owned(), KIND_CLIENT, unix_us);
             forward.attributes.push(KeyValue::string("embergrid.primary", node_name(grid, node)));
