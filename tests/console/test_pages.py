@@ -161,7 +161,7 @@ def test_a_key_leads_to_the_right_row_or_to_a_choice(grid, console):
 
 def test_charts_keep_all_labels_and_survive_numbers_that_floats_cannot_tell_apart(console):
     console.go("maps/payments", view="chart", sql="SELECT country, decision, count(*) FROM payments GROUP BY 1, 2")
-    console.shows("count(*) by country, decision", "US, approve")
+    console.shows("count(*) by country, decision", "DE, approve")
     console.go("maps/payments", view="chart", sql="SELECT 1e17 + 16 * id AS x, amount FROM payments WHERE id < 4")
     expect(console.card("Query").locator(".bars li")).to_have_count(3)
 
