@@ -2,6 +2,7 @@
 
 pub mod load;
 pub mod mutant;
+pub mod prefetch;
 pub mod row;
 pub mod session;
 pub mod topology;

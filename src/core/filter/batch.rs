@@ -13,6 +13,7 @@ use embergrid_definitions::expr::{
     BatchRow, Evaluation, Expr, LaneMask, MAX_LANES, Predicate, ScanProgram, StepBudget,
 };
 use embergrid_types::{KeyRef, Result};
+use smallvec::SmallVec;
 
 use crate::store::{Record, TableScan};
 
@@ -108,7 +109,7 @@ impl BatchFilter {
         let all = LaneMask::all(rows.len());
         let Some((program, schema)) = &self.program else { return Ok(all) };
 
-        let mut batch = Vec::with_capacity(rows.len());
+        let mut batch = SmallVec::<_, MAX_LANES>::new();
         let mut bytes = 0;
         for record in rows {
             // This fails for a row of a later schema, which was written after the query was compiled.

@@ -10,7 +10,7 @@
 //! With `LIMIT`, only the rows up to the limit are kept. Each primary sorts a page of its rows in this way,
 //! and the node that coordinates the query merges the pages.
 
-use std::collections::BTreeMap;
+use std::{cmp::Ordering, collections::BTreeMap};
 
 use embergrid_base::row::Scalar;
 use embergrid_definitions::expr::{Direction, LaneMask, RowInput, Select, Value};
@@ -141,19 +141,20 @@ impl Sorter {
             // A row's key is built only as far as it ties with the last one. So the first term, such as a
             // distance, decides for most rows.
             key.clear();
-            let mut is_tied = true;
+            let mut order = Ordering::Equal;
             for (index, (_, direction)) in select.order.iter().enumerate() {
                 push_key(key, normalized(batch.evaluation.values(index).get(lane)).into(), *direction);
-                is_tied = last.starts_with(key);
-                if !is_tied {
+                order = key.as_slice().cmp(&last[..key.len().min(last.len())]);
+                if order.is_ne() {
                     break;
                 }
             }
-            if is_tied {
+            if order.is_eq() {
                 TieBreak::Row(batch.rows[lane].key()).push_to(key)?;
+                order = key.as_slice().cmp(last);
             }
 
-            if **key >= **last {
+            if order.is_ge() {
                 beyond.insert(lane);
             }
         }

@@ -8,6 +8,7 @@
 //!
 //! A prefetch is only a hint. It never waits for a lock, and skipping one changes no result.
 
+use embergrid_base::prefetch::{CACHE_LINE_BYTES, prefetch_range, prefetch_value};
 use embergrid_types::MapId;
 use smallvec::SmallVec;
 
@@ -15,33 +16,8 @@ use super::{KeyHash, Reader, Record, table::Table};
 
 /// The best size of a batch: about as many cache misses as a CPU can have outstanding.
 pub const PREFETCH_BATCH: usize = 16;
-const CACHE_LINE_BYTES: usize = 64;
 /// The most bytes of one record that are prefetched. Beyond them, the CPU's own prefetcher follows the reads.
 const MAX_RECORD_BYTES: usize = 1_024;
-
-/// Asks the CPU to load a value into its cache, and does not wait for that.
-#[inline(always)]
-pub(crate) fn prefetch_value<T>(value: &T) {
-    prefetch_range(std::ptr::from_ref(value).cast(), size_of::<T>());
-}
-
-/// Asks the CPU to load a range of memory, which need not be valid. It does nothing on CPUs other than
-/// x86-64, for which stable Rust has no prefetch instruction.
-#[inline(always)]
-pub(crate) fn prefetch_range(start: *const u8, bytes: usize) {
-    // A range that does not begin at a cache line may reach into one more, so the last step takes its last
-    // byte.
-    for line in 0..bytes.div_ceil(CACHE_LINE_BYTES) + 1 {
-        let _address = start.wrapping_add(bytes.saturating_sub(1).min(line * CACHE_LINE_BYTES));
-        #[cfg(target_arch = "x86_64")]
-        // SAFETY: every x86-64 has SSE, and a prefetch has no effect that a program can observe, whatever its
-        // address.
-        #[allow(unsafe_code)]
-        unsafe {
-            std::arch::x86_64::_mm_prefetch(_address.cast(), std::arch::x86_64::_MM_HINT_T0);
-        }
-    }
-}
 
 /// A row that is about to be accessed, named by its table and the hash of its key.
 #[derive(Clone, Copy)]

@@ -204,7 +204,7 @@ impl Record {
     }
 
     /// A packed row, or opaque bytes.
-    #[inline]
+    #[inline(always)]
     pub fn value(&self) -> &[u8] {
         let layout = self.layout();
         &self.bytes()[layout.value..layout.end]

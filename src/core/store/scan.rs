@@ -15,11 +15,12 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use embergrid_base::prefetch::{prefetch_range, prefetch_value};
 use parking_lot::Mutex;
+use smallvec::SmallVec;
 
 use super::{
     Record,
-    prefetch::prefetch_range,
     table::{SHARDS, Shard, Table, row_at},
 };
 
@@ -31,8 +32,11 @@ const MAX_BATCH_BYTES: usize = 32 << 10;
 const MAX_BATCH_BUCKETS: usize = 4_096;
 /// The bytes of a row that are prefetched before its size is known.
 const HEAD_BYTES: usize = 64;
-/// The most bytes of a row that are prefetched. Beyond them, the CPU's own prefetcher follows the reads.
-const MAX_PREFETCH_BYTES: usize = 2_048;
+/// The most bytes of a row that are prefetched. A CPU drops prefetches if too many come at once, so a function
+/// that reads a longer value prefetches that itself.
+const MAX_PREFETCH_BYTES: usize = 384;
+/// The largest shard whose buckets are prefetched when a scan begins, in bytes.
+const SMALL_SHARD_BYTES: usize = 512;
 
 /// The scans of a table that are under way.
 #[derive(Default)]
@@ -85,6 +89,8 @@ pub struct TableScan {
 impl TableScan {
     /// Begins a scan. The table must not be an outbox, which has no shards.
     pub(super) fn new(table: Arc<Table>) -> Self {
+        prefetch_small_shards(&table);
+
         let changes = Arc::<Mutex<Changes>>::default();
         table.scans().0.lock().push(changes.clone());
         let expected_rows = table.len();
@@ -174,9 +180,23 @@ impl Drop for TableScan {
     }
 }
 
+/// Prefetches the buckets of the shards that have few rows. Each of those is read in one batch, which would
+/// otherwise spend most of its time waiting for its buckets.
+fn prefetch_small_shards(table: &Table) {
+    let locks = || (0..SHARDS).filter_map(|index| table.shard_lock(index));
+    locks().for_each(prefetch_value);
+
+    for shard in locks().filter_map(|lock| lock.try_read()) {
+        let (start, layout) = shard.allocation_info();
+        if layout.size() <= SMALL_SHARD_BYTES {
+            prefetch_range(start.as_ptr(), layout.size());
+        }
+    }
+}
+
 /// Finds and prefetches the rows of a batch that begins at the bucket `first`. Returns them with the bucket
 /// at which the next batch begins.
-fn read_buckets(shard: &Shard, first: usize, max_rows: usize) -> (Vec<&Record>, usize) {
+fn read_buckets(shard: &Shard, first: usize, max_rows: usize) -> (SmallVec<&Record, MAX_BATCH_ROWS>, usize) {
     // The CPU cannot predict which buckets are full. So every bucket is noted, and only a full one is kept.
     let end = shard.buckets().min(first + MAX_BATCH_BUCKETS);
     let mut buckets = [0; MAX_BATCH_ROWS];
@@ -189,7 +209,7 @@ fn read_buckets(shard: &Shard, first: usize, max_rows: usize) -> (Vec<&Record>, 
     }
 
     // Ask for the beginnings of all rows before reading any, so that their cache misses overlap.
-    let mut rows = Vec::with_capacity(count);
+    let mut rows = SmallVec::<_, MAX_BATCH_ROWS>::new();
     for row in buckets[..count].iter().filter_map(|bucket| row_at(shard, *bucket)) {
         prefetch_range(row.bytes().as_ptr(), HEAD_BYTES);
         rows.push(row);

@@ -10,13 +10,13 @@
 
 use std::sync::Arc;
 
+use embergrid_base::prefetch::prefetch_value;
 use embergrid_types::{Epoch, JoinId, MapId, RowVersion, Timestamp};
 use smallvec::SmallVec;
 
 use super::{
     KeyHash, Reader, Record, RecordRef, RowPrefetch, Shared, Tables,
     lease::Lease,
-    prefetch_value,
     table::{Seed, Table},
 };
 

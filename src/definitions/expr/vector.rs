@@ -4,6 +4,7 @@
 //! of a distance are accumulated in `f32`, with the widest SIMD instructions of the processor, so their last
 //! bits depend on that width. If a sum overflows or may have underflowed, it is computed again in `f64`.
 
+use embergrid_base::prefetch::prefetch_line;
 use pulp::{Arch, Simd, WithSimd, bytemuck::pod_read_unaligned};
 
 use super::{
@@ -83,7 +84,14 @@ pub(super) type Elements = [[u8; 4]];
 impl Distance {
     /// The distance between two vectors; `None` for the cosine distance from a vector of zeros.
     pub(super) fn between(self, a: &Elements, b: &Elements) -> Option<f64> {
-        let mut sums = Arch::new().dispatch(Sums { distance: self, a, b });
+        self.between_prefetching(a, b, [a, b])
+    }
+
+    /// Like [`between`](Self::between), and meanwhile prefetches the `next` two vectors. A scan computes one
+    /// distance after the other, and would otherwise wait for memory most of the time.
+    #[inline]
+    pub(super) fn between_prefetching(self, a: &Elements, b: &Elements, next: [&Elements; 2]) -> Option<f64> {
+        let mut sums = Arch::new().dispatch(Sums { distance: self, a, b, next });
 
         // Squares leave the range of `f32` for elements such as 1e30 or 1e-30. For the cosine it suffices to
         // check the norms, which bound the dot product.
@@ -124,6 +132,8 @@ struct Sums<'a> {
     distance: Distance,
     a: &'a Elements,
     b: &'a Elements,
+    /// The vectors to prefetch, at the pace at which `a` and `b` are read.
+    next: [&'a Elements; 2],
 }
 
 impl WithSimd for Sums<'_> {
@@ -138,7 +148,11 @@ impl WithSimd for Sums<'_> {
         let b_rest = b_chunks.remainder();
 
         let [mut sum, mut a_squares, mut b_squares] = [simd.splat_f32s(0.0); 3];
-        for (a, b) in a_chunks.zip(b_chunks) {
+        for (chunk, (a, b)) in a_chunks.zip(b_chunks).enumerate() {
+            for next in self.next {
+                prefetch_line(next.as_ptr().wrapping_add(chunk * lanes).cast());
+            }
+
             let x = pod_read_unaligned(a.as_flattened());
             let y = pod_read_unaligned(b.as_flattened());
             match self.distance {

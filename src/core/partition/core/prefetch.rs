@@ -8,6 +8,7 @@
 //! Nothing here changes any state, so a wrong guess only costs time. The [`Core`] itself is not prefetched,
 //! because that costs more time than it saves.
 
+use embergrid_base::prefetch::prefetch_value;
 use embergrid_types::{MapId, Seq, SessionId};
 use smallvec::SmallVec;
 
@@ -19,7 +20,7 @@ use crate::{
         request::Request,
         scores::requests::Ticket,
     },
-    store::{PREFETCH_BATCH, RowPrefetch, prefetch_value},
+    store::{PREFETCH_BATCH, RowPrefetch},
 };
 
 /// A step that a replica is about to take.

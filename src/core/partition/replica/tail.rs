@@ -8,10 +8,10 @@
 
 use std::collections::VecDeque;
 
+use embergrid_base::prefetch::prefetch_range;
 use embergrid_types::{Position, Seq};
 
 use super::{entry::Entry, packed::PackedEntry};
-use crate::store::prefetch_range;
 
 /// The uncommitted entries, with consecutive seqs. Every replica has them; only the primary knows which
 /// replies wait for them.

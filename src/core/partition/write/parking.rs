@@ -14,6 +14,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use embergrid_base::mutant::Mutant;
+use embergrid_base::prefetch::prefetch_value;
 use embergrid_types::{Key, MapId, cold_sort_by_key};
 
 use super::{
@@ -25,14 +26,11 @@ use super::{
     predecessors::Predecessors,
     wake::Wake,
 };
-use crate::{
-    partition::{
-        commit::admission::Cost,
-        int_map::IntMap,
-        request::{OpId, Request},
-        sorted_queue::SortedQueue,
-    },
-    store::prefetch_value,
+use crate::partition::{
+    commit::admission::Cost,
+    int_map::IntMap,
+    request::{OpId, Request},
+    sorted_queue::SortedQueue,
 };
 
 /// The operations in progress at a primary.

@@ -37,8 +37,8 @@ pub struct ScanProgram {
 }
 
 impl ScanProgram {
-    /// Compiles expressions over `schema`, of which only the condition may read
-    /// [attachments](crate::expr::Attachment). Returns `None` if they are not suited to short runs.
+    /// Compiles expressions over `schema`. Returns `None` if they are not suited to short runs, or read
+    /// [attachments](crate::expr::Attachment), which the rows of a batch do not have.
     pub fn new(schema: &Schema, condition: Option<&Predicate>, values: &[&Expr]) -> Option<Self> {
         let condition = condition.map(|predicate| &predicate.0);
         let expressions = || condition.into_iter().chain(values.iter().copied());
@@ -50,21 +50,22 @@ impl ScanProgram {
         let mut constant_bytes = 0;
         let mut long_reads = 0;
         let mut reads_key = false;
-        let mut looks_up_zones = false;
+        let mut needs_interpreter = false;
         for expression in expressions() {
             expression.node().walk(&mut |node| match node {
                 Node::Constant(value) => constant_bytes += value.heap_bytes(),
                 Node::Column(column) if !schema.columns()[*column].kind.is_primitive() => long_reads += 1,
                 Node::Key { .. } => reads_key = true,
+                Node::Attached(_) => needs_interpreter = true,
                 // The first use of a time zone loads its rules, which takes longer than a run may.
                 Node::Call { function: Function::AtTimeZone { known: None, .. }, .. }
                 | Node::Call { function: Function::TruncateInZone { known: None, .. }, .. } => {
-                    looks_up_zones = true
+                    needs_interpreter = true
                 }
                 _ => {}
             });
         }
-        if constant_bytes > MAX_CONSTANT_BYTES || looks_up_zones {
+        if constant_bytes > MAX_CONSTANT_BYTES || needs_interpreter {
             return None;
         }
 

@@ -5,14 +5,12 @@
 //! whole. Short rows are copied into the buffer. A long row stays in its own reference-counted allocation,
 //! and the buffer holds only the index of a [`Handle`] to it.
 
+use embergrid_base::prefetch::prefetch_range;
 use embergrid_types::{MapId, Position, Seq};
 
-use crate::{
-    partition::replica::{
-        entry::Entry,
-        packed::{EntryRef, Handle, MAX_INLINE_BYTES, Packer},
-    },
-    store::prefetch_range,
+use crate::partition::replica::{
+    entry::Entry,
+    packed::{EntryRef, Handle, MAX_INLINE_BYTES, Packer},
 };
 
 /// The size of a full segment, unless the log's limit is too small for that.

@@ -26,6 +26,7 @@ use std::collections::{BTreeSet, VecDeque};
 pub(crate) use copy::Cursor;
 pub use copy::SessionCopy;
 use embergrid_base::mutant::Mutant;
+use embergrid_base::prefetch::{prefetch_range, prefetch_value};
 use embergrid_types::{CatalogVersion, Error, Fingerprint, MapId, RequestId, Seq, SessionId, Timestamp};
 pub(crate) use eviction::EvictionGoal;
 pub(crate) use keys::keyed_bytes_of;
@@ -33,10 +34,7 @@ use serde::{Deserialize, Serialize};
 
 use self::keys::Keys;
 use super::entry::{Answer, Answered};
-use crate::{
-    partition::{int_map::IntMap, limits::Limits, request::OpId, sorted_queue::SortedQueue},
-    store::{prefetch_range, prefetch_value},
-};
+use crate::partition::{int_map::IntMap, limits::Limits, request::OpId, sorted_queue::SortedQueue};
 
 /// The number of ended sessions that are remembered, so that a late request of theirs is not executed.
 const MAX_ENDED: usize = 4_096;

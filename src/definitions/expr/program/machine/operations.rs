@@ -229,21 +229,25 @@ impl<'a, const LANES: usize> Machine<'a, LANES> {
         [left, right]: &'a [Node; 2],
         handler: HandlerId,
     ) {
-        let mut present = 0;
-        for lane in self.active() {
-            let row = &self.rows[lane];
-            let bytes_of = |leaf: &'a Node| match leaf {
-                Node::Column(column) if let Scalar::Vector(vector) = row.row.value(*column) => {
-                    Some(vector.as_le_bytes())
-                }
-                Node::Constant(Value::Vector(bytes)) => Some(&**bytes),
-                _ => None,
-            };
-            let (Some(left), Some(right)) = (bytes_of(left), bytes_of(right)) else { continue };
+        let rows = self.rows;
+        let elements_of = |leaf: &'a Node, lane: usize| match leaf {
+            Node::Column(column) if let Scalar::Vector(vector) = rows[lane].row.value(*column) => {
+                Some(vector.as_le_bytes().as_chunks().0)
+            }
+            Node::Constant(Value::Vector(bytes)) => Some(bytes.as_chunks().0),
+            _ => None,
+        };
+        let mut pairs = self
+            .active()
+            .filter_map(|lane| Some((lane, [elements_of(left, lane)?, elements_of(right, lane)?])))
+            .peekable();
 
-            if let Err(fault) = row.row_input().spend_scan(left.len() + right.len()) {
+        let mut present = 0;
+        while let Some((lane, [a, b])) = pairs.next() {
+            let next = pairs.peek().map_or([a, b], |(_, next)| *next);
+            if let Err(fault) = rows[lane].row_input().spend_scan(size_of_val(a) + size_of_val(b)) {
                 self.raise(lane, fault, handler);
-            } else if let Some(number) = distance.between(left.as_chunks().0, right.as_chunks().0) {
+            } else if let Some(number) = distance.between_prefetching(a, b, next) {
                 present |= 1 << lane;
                 self.registers.get(to).bits[lane].set(number.to_bits());
             }
