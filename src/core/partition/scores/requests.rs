@@ -160,6 +160,12 @@ impl ScoreSet {
         (0..self.slots.len()).filter(|index| self.is_ready(*index)).map(|index| &self.slots[index].0)
     }
 
+    /// Whether any binding is not requested yet. After the first stage, that is so only in a chain of models.
+    #[inline]
+    pub(crate) fn has_later_stage(&self) -> bool {
+        self.slots.iter().any(|(_, slot)| matches!(slot, ScoreSlot::Waiting))
+    }
+
     /// The deadline of the stage in flight, or else of the [next](Self::next_stage) one, in microseconds from
     /// the start of the first stage. `None` if there is no such stage.
     ///

@@ -69,7 +69,7 @@ enum Stage {
 
 impl WritePath<'_> {
     /// Runs an operation from `stage` until it waits or ends.
-    fn advance(&mut self, mut op: Operation, mut stage: Stage, effects: &mut Vec<Effect>) {
+    fn advance(&mut self, mut op: Box<Operation>, mut stage: Stage, effects: &mut Vec<Effect>) {
         loop {
             let next = match stage {
                 Stage::Lock => self.lock(&op),

@@ -37,7 +37,7 @@ use crate::{
 /// The most retries of one request that wait for its answer together. A further one displaces the oldest.
 const MAX_RETRIES: usize = 8;
 
-/// An admitted request.
+/// An admitted request. It is boxed, because parking and waking would otherwise copy it several times.
 #[derive(Debug)]
 pub(crate) struct Operation {
     pub(crate) request: Box<Request>,
@@ -70,9 +70,9 @@ impl Operation {
         issuer: Issuer,
         view: &View,
         now_us: u64,
-    ) -> Self {
+    ) -> Box<Self> {
         let policy = Policy::of(&request.op, issuer, view);
-        Operation {
+        Box::new(Operation {
             precedence: request.precedence,
             request,
             hash,
@@ -83,7 +83,7 @@ impl Operation {
             score_from_us: now_us,
             output: None,
             timeline: Timeline::default(),
-        }
+        })
     }
 
     /// The hash under which its key is locked.

@@ -56,11 +56,14 @@ pub(crate) struct OperationTable {
 /// An operation that waits in a stage.
 #[derive(Debug)]
 pub(super) struct Parked {
-    pub(super) op: Operation,
+    pub(super) op: Box<Operation>,
     pub(super) stage: Stage,
     /// The time of its timer, if it has one.
     pub(super) until_us: Option<u64>,
 }
+
+// Every scored write is moved into the table and out of it again, so larger data belongs in a box.
+const _: () = assert!(size_of::<Parked>() <= 48);
 
 impl OperationTable {
     /// The id under which the running operation is parked if it waits now. A stage needs it in advance, to
@@ -117,7 +120,7 @@ impl OperationTable {
     /// Prefetches a parked operation into the CPU's cache, and returns its request.
     pub(crate) fn prefetch(&self, id: OpId) -> Option<&Request> {
         let parked = self.parked.get(&id)?;
-        prefetch_value(parked);
+        prefetch_value(&*parked.op);
         prefetch_value(&*parked.op.request);
         if let Some(write) = parked.stage.write() {
             prefetch_value(write);
@@ -148,7 +151,7 @@ impl OperationTable {
 
     /// The parked operations of clients, in order of arrival.
     pub(crate) fn into_client_operations(self) -> Vec<Operation> {
-        let operations = self.parked.into_values().map(|parked| parked.op);
+        let operations = self.parked.into_values().map(|parked| *parked.op);
         let mut operations: Vec<_> = operations.filter(|op| op.issuer == Issuer::Client).collect();
         cold_sort_by_key(&mut operations, |op| op.id);
         operations
@@ -157,7 +160,7 @@ impl OperationTable {
 
 impl WritePath<'_> {
     /// Parks an operation. Its only caller is [`advance`](Self::advance).
-    pub(super) fn park(&mut self, mut op: Operation, mut stage: Stage, until_us: Option<u64>) {
+    pub(super) fn park(&mut self, mut op: Box<Operation>, mut stage: Stage, until_us: Option<u64>) {
         let id = self.table.id_for(&op);
         self.hold_key(&op, id, &stage);
         op.timeline.enter(stage.reported_as(), self.log.env.now.mono_us);
@@ -209,7 +212,7 @@ impl WritePath<'_> {
 
     /// Takes out a parked operation, and cancels its timer and its score requests. It keeps its lock and its
     /// places in the queues. The only caller is [`wake`](Self::wake).
-    pub(super) fn unpark(&mut self, id: OpId) -> Option<(Operation, Stage)> {
+    pub(super) fn unpark(&mut self, id: OpId) -> Option<(Box<Operation>, Stage)> {
         let Parked { op, stage, until_us } = self.table.parked.remove(&id)?;
 
         if let Some(until_us) = until_us {

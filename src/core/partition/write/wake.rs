@@ -68,7 +68,8 @@ impl WritePath<'_> {
             (Stage::Lock | Stage::Process(_), Wake::Deadline) => Stage::refusal(deadline_error(&op)),
             // The stage itself finds out whether to repeat its reads or to go on.
             (Stage::Context(write, reads), Wake::Values | Wake::Deadline) => Stage::Context(write, reads),
-            (Stage::Score(write), Wake::Scores) => Stage::Score(write),
+            (Stage::Score(write), Wake::Scores) if write.scores.has_later_stage() => Stage::Score(write),
+            (Stage::Score(write), Wake::Scores) => Stage::Order(write),
             (Stage::Score(mut write), Wake::Deadline) => {
                 write.scores.end_stage();
                 Stage::Score(write)
