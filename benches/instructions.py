@@ -7,13 +7,15 @@ a warm-up that gives most cards a history. A model is counted while it computes 
 are to the last binary. It needs valgrind, which has AVX2 but not AVX-512. Compare only counts from one machine: on a slower one,
 timers fire more often for each row, and scores are computed in smaller batches.
 
-For that reason the count of a whole node also varies by several percent between runs. So frames of 64 have a second count, of the
-work in the partitions alone, which hardly depends on timing. With `--check`, the script fails if such a count, or that of a model,
+The node's periodic tasks are no cost of a write, so the count of an idle period of the same length is subtracted. The result still
+varies by about two percent between runs. So frames of 64 have a second count, of the work in the partitions alone, which hardly
+depends on timing. With `--check`, the script fails if such a count, or that of a model,
 is more than 3 % higher for the first binary than for the last.
 """
 
 import argparse
 import contextlib
+import itertools
 import json
 import re
 import subprocess
@@ -30,6 +32,7 @@ WRITES = {"scored": [], "rolling": ["rolling"], "context": ["rolling", "context"
 WARM_UP_ROWS = 12_800
 #: By the rows of a frame, the rows in all.
 FRAMES = {64: 12_800, 1: 1_000}
+IDLE_SECONDS = 4
 SOURCE_ROWS = 50_000
 SOURCE = """
 format = 1
@@ -63,7 +66,7 @@ def in_partitions(profile):
     """The instructions of `Core::dispatch` and all that it calls: the stages of a write, the log and the store."""
     command = ["callgrind_annotate", "--inclusive=yes", "--threshold=100", "--auto=no", profile]
     functions = subprocess.run(command, check=True, capture_output=True, text=True).stdout
-    found = re.search(r"^ *([\d,]+) .*::partition::core::Core>::dispatch ", functions, re.MULTILINE)
+    found = re.search(r"^ *([\d,]+) .*::Core>::dispatch ", functions, re.MULTILINE)
     if not found:
         raise SystemExit(f"{profile} has no `Core::dispatch`: was it renamed or inlined?")
     return int(found[1].replace(",", ""))
@@ -80,6 +83,16 @@ def start_counting(cluster):
     control(cluster, "--zero")
 
 
+@contextlib.contextmanager
+def counted(cluster):
+    """Counts the instructions of a block into the next profile. Yields a function that afterwards returns the seconds of the count."""
+    control(cluster, "--zero")
+    start = time.monotonic()
+    yield lambda: end - start
+    control(cluster, "--dump")
+    end = time.monotonic()
+
+
 def writes(binary, name, profile):
     """The node's instructions per row, for each size of frames."""
     with contextlib.ExitStack() as stack:
@@ -87,13 +100,18 @@ def writes(binary, name, profile):
         warm_up, *files = serve_payments(cluster, WRITES[name], [WARM_UP_ROWS, *FRAMES.values()], DEADLINE_MS)
         write_payments(cluster, warm_up, WARM_UP_ROWS, 64)
         start_counting(cluster)
-        for dump, (file, (batch, rows)) in enumerate(zip(files, FRAMES.items()), start=1):
-            control(cluster, "--zero")
-            write_payments(cluster, file, rows, batch)
-            control(cluster, "--dump")
-            yield f"{name}, frames of {batch}", total(f"{profile}.{dump}") // rows
+        dumps = (f"{profile}.{number}" for number in itertools.count(1))
+        for file, (batch, rows) in zip(files, FRAMES.items()):
+            with counted(cluster) as seconds:
+                write_payments(cluster, file, rows, batch)
+            with counted(cluster) as idle_seconds:
+                time.sleep(IDLE_SECONDS)
+
+            busy, idle = next(dumps), next(dumps)
+            periodic = total(idle) * seconds() / idle_seconds()
+            yield f"{name}, frames of {batch}", int(total(busy) - periodic) // rows
             if batch == 64:
-                yield f"{name}, in partitions", in_partitions(f"{profile}.{dump}") // rows
+                yield f"{name}, in partitions", in_partitions(busy) // rows
 
 
 def source(binary, profile):
