@@ -99,7 +99,7 @@ pub use replica::{
     cuts::StateAtCut,
     entry::{Answer, Answered, Change, Changes, Entry, EvictedSession},
     job_position::JobPosition,
-    log::{Gone, Log, LogRange},
+    log::{Gone, Log, LogRange, PurgedEntries},
     packed::PackedEntry,
     persistence::{DiskWrite, Receipt},
     sessions::SessionCopy,

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use embergrid_catalog::{Configuration, Divergence, Offer};
 use embergrid_types::{CatalogVersion, JoinId, NodeId, Now, PartitionId};
 
-use super::{Effect, Proposed, Setup, Worker, feeds::FeedInput};
+use super::{Effect, Garbage, Proposed, Setup, Worker, feeds::FeedInput};
 use crate::{
     feed, partition,
     partition::{
@@ -148,7 +148,7 @@ impl Worker {
         let unit = &mut self.units[unit];
         let kept = unit.dormant.take_if(|dormant| usable_generations.contains(&dormant.end().generation));
         if let Some(unusable) = unit.dormant.take() {
-            effects.push(Effect::Free(unusable));
+            effects.push(Effect::Free(Garbage::Replica(unusable)));
         }
         unit.is_on_disk = true;
 
@@ -168,7 +168,7 @@ impl Worker {
         if copy.is_consistent() {
             unit.dormant = Some(copy);
         } else {
-            effects.push(Effect::Free(copy));
+            effects.push(Effect::Free(Garbage::Replica(copy)));
         }
     }
 
@@ -197,7 +197,7 @@ impl Worker {
         if configuration.former_holder(node).is_none() && unit.is_on_disk {
             unit.is_on_disk = false;
             if let Some(copy) = unit.dormant.take() {
-                effects.push(Effect::Free(copy));
+                effects.push(Effect::Free(Garbage::Replica(copy)));
             }
             self.writes.push((partition, DiskWrite::Discard));
         }

@@ -13,8 +13,8 @@ use super::{LogRead, Proposed};
 use crate::{
     feed,
     partition::{
-        Decided, Difference, Dormant, Entry, FillKind, NewLabel, Outcome, ProcessorTask, ReasonsTask,
-        ReplyTo, Request, ScoreTask, Served, Timeline, WorkReply,
+        Decided, Difference, Dormant, Entry, FillKind, NewLabel, Outcome, ProcessorTask, PurgedEntries,
+        ReasonsTask, ReplyTo, Request, ScoreTask, Served, Timeline, WorkReply,
     },
     store::Reader,
 };
@@ -53,9 +53,9 @@ pub enum Effect {
     /// An entry is committed and applied here, whatever the replica's role. See
     /// [`Setup::reports_commits`](super::Setup::reports_commits).
     Committed(PartitionId, Arc<Entry>),
-    /// Drop a replica that this node no longer holds. Freeing its rows takes milliseconds, and many may go at
-    /// once. Within the worker's tick, that would delay heartbeats until the node is taken for dead.
-    Free(Box<Dormant>),
+    /// Drop this on another thread. Freeing its rows takes milliseconds, and many partitions may have garbage at
+    /// once. Within the worker's tick, that would delay writes, and even heartbeats.
+    Free(Garbage),
     /// Read entries from disk, and hand them back as [`Input::LogRead`](super::Input::LogRead).
     ReadLog(LogRead),
     /// Alert the operator: replicas hold different rows, and it is unknown which are right.
@@ -88,4 +88,12 @@ pub struct Forward {
     pub placement: PlacementVersion,
     /// The request, unchanged. Its answer goes to its reply address.
     pub request: Box<Request>,
+}
+
+/// Memory that a worker no longer needs.
+pub enum Garbage {
+    /// A replica that this node no longer holds.
+    Replica(Box<Dormant>),
+    /// The entries that a purge has removed from the log of a replica.
+    Entries(PurgedEntries),
 }

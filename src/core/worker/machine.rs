@@ -19,7 +19,7 @@ use embergrid_types::{CatalogVersion, Error, Incarnation, KeyUser, MapId, NodeId
 use smallvec::SmallVec;
 
 use super::{
-    Effect, Forward, Input, Primaries, Proposed, Refused,
+    Effect, Forward, Garbage, Input, Primaries, Proposed, Refused,
     deadlines::Deadlines,
     durable::{LogRead, LogReader},
     eviction::Balances,
@@ -271,6 +271,9 @@ impl Worker {
         replica.flushed = replica.core.end().seq;
         if replica.publish() {
             self.feeds.published.push_back(unit);
+        }
+        if let Some(entries) = replica.core.take_purged_entries() {
+            effects.push(Effect::Free(Garbage::Entries(entries)));
         }
 
         self.rows.note(unit, replica.core.row_bytes());

@@ -56,7 +56,7 @@ mod timekeeper;
 mod unit;
 
 pub use durable::LogRead;
-pub use effect::{Effect, Forward};
+pub use effect::{Effect, Forward, Garbage};
 pub use exchanges::Envelope;
 pub use frames::{PeerMessage, Traffic};
 pub use input::Input;

@@ -86,6 +86,9 @@ impl Dormant {
     pub fn end_recovery(&mut self, is_damaged: bool) {
         let mode = if is_damaged { Mode::Damaged } else { Mode::Logging };
         self.state.persistence = Persistence::new(mode, JoinId::NOBODY, self.end().seq);
+
+        // No worker takes these from a dormant copy.
+        self.state.purged_entries = None;
     }
 
     /// The position of the last entry that is known to be committed.

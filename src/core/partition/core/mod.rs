@@ -42,7 +42,10 @@ use crate::{
             input::Input,
         },
         primary::{Primary, PrimaryState},
-        replica::{log::Log, state::ReplicaState},
+        replica::{
+            log::{Log, PurgedEntries},
+            state::ReplicaState,
+        },
         replication::{
             env::ReplicaEnv,
             follow::{Follower, Learner},
@@ -363,6 +366,11 @@ impl Core {
     /// before an erasure.
     pub fn purged(&self) -> CatalogVersion {
         self.state.purge.enforced()
+    }
+
+    /// Takes the entries that a purge has removed from the retained log, so that another thread can free them.
+    pub fn take_purged_entries(&mut self) -> Option<PurgedEntries> {
+        self.state.purged_entries.take()
     }
 
     /// The retained log of committed entries.

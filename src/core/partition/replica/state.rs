@@ -21,7 +21,7 @@ use embergrid_types::{CatalogVersion, JoinId, MapId, Position, Seq, SessionId, T
 use super::{
     cuts::Cuts,
     entry::{Answered, Change, Entry},
-    log::Log,
+    log::{Log, PurgedEntries},
     packed::PackedEntry,
     persistence::{DiskWrite, Mode, Persistence},
     sessions::Sessions,
@@ -52,6 +52,8 @@ pub(crate) struct ReplicaState {
     pub(crate) time: Timestamp,
     /// The purges that it has applied. A purge deletes what was logged before an erasure (rule 96).
     pub(crate) purge: Arc<Purge>,
+    /// The entries that the last purge has removed from the log, until the worker takes them to be freed.
+    pub(crate) purged_entries: Option<PurgedEntries>,
     /// The disk writes that are queued or in flight.
     pub(crate) persistence: Persistence,
     /// True while a learner receives a copy, until the checksum has confirmed it.
@@ -72,6 +74,7 @@ impl ReplicaState {
             cuts: Cuts::default(),
             time: Timestamp::UNKNOWN,
             purge: Arc::default(),
+            purged_entries: None,
             persistence: Persistence::new(Mode::Volatile, JoinId::NOBODY, start.seq),
             is_copying: false,
             is_verified: true,
@@ -265,7 +268,7 @@ impl ReplicaState {
     fn apply_purge(&mut self, purge: &Arc<Purge>) {
         self.purge = purge.clone();
         self.sessions.purge(purge, &self.store);
-        self.log.purge(purge.enforced(), &self.store);
+        self.purged_entries = self.log.purge(purge.enforced(), &self.store);
 
         if self.persistence.is_logging() {
             self.persistence.push(DiskWrite::Purged(purge.enforced()));

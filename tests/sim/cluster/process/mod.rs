@@ -399,7 +399,7 @@ impl Process {
                 | Effect::LinkTimeout
                 | Effect::Fill(_) => {}
                 Effect::Served(served) => self.shadows.add(&served),
-                Effect::Free(replica) => drop(replica),
+                Effect::Free(garbage) => drop(garbage),
                 Effect::Differ(difference) => out.push(Out::Differ(difference)),
             }
         }

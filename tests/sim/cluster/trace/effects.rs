@@ -3,7 +3,7 @@
 use embergrid_core::{
     feed,
     partition::{Decided, MapView, ProcessorTask, ReasonsTask, ScoreTask, Served},
-    worker::{Effect, Forward, supervision},
+    worker::{Effect, Forward, Garbage, supervision},
 };
 use embergrid_types::NodeId;
 
@@ -62,7 +62,8 @@ impl Trace {
             Effect::Feed(to, delivery) => self.add_encoded((to, delivery)),
             // The content is hashed at its first commit, and an oracle compares all others with that.
             Effect::Committed(partition, entry) => self.add((partition, entry.position)),
-            Effect::Free(replica) => self.add(replica.committed()),
+            Effect::Free(Garbage::Replica(replica)) => self.add(replica.committed()),
+            Effect::Free(Garbage::Entries(_)) => {}
             Effect::ReadLog(read) => self.add_text(read),
             Effect::Differ(difference) => self.add_text(difference),
             Effect::Untimely(map, how) => self.add_text((map.id, how)),

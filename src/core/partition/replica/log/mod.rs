@@ -62,6 +62,13 @@ pub struct Log {
     held_after: Option<Seq>,
 }
 
+/// The entries that a purge has removed from a log. They can no longer be read, and dropping them frees their
+/// memory.
+#[derive(Debug)]
+pub struct PurgedEntries {
+    _segments: Vec<Segment>,
+}
+
 /// The entries after a position are no longer retained, or the position is not part of this log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the entries after this position are gone")]
@@ -164,20 +171,24 @@ impl Log {
             return None;
         }
 
-        // A binary search, because partition time does not decrease. The entries up to `earlier` are before
-        // `time`.
+        // Partition time does not decrease along the log.
+        self.position_at(self.last_where(|seq| Some(self.get(seq)?.time < time))?)
+    }
+
+    /// The last entry for which `is_earlier` is true, or the floor if there is none. It must be true for the
+    /// entries up to some point, and false for the rest. Returns `None` if `is_earlier` does.
+    fn last_where(&self, is_earlier: impl Fn(Seq) -> Option<bool>) -> Option<Seq> {
         let mut earlier = self.floor.seq.0;
         let mut later = self.last().seq.0 + 1;
         while later - earlier > 1 {
             let middle = earlier + (later - earlier) / 2;
-            if self.get(Seq(middle))?.time < time {
+            if is_earlier(Seq(middle))? {
                 earlier = middle;
             } else {
                 later = middle;
             }
         }
-
-        self.position_at(Seq(earlier))
+        Some(Seq(earlier))
     }
 
     /// Unpacks the entry at `seq`, if it is retained.
@@ -280,27 +291,37 @@ impl Log {
         self.drop_oldest();
     }
 
-    /// Drops exactly the entries from before a catalog version, even if a learner needs them. They may hold
+    /// Removes exactly the entries from before a catalog version, even if a learner needs them. They may hold
     /// erased data (rule 96).
-    pub(crate) fn purge(&mut self, before: CatalogVersion, store: &Writer) {
-        // The last entry to be purged becomes the floor.
-        let heads = (self.floor.seq.0 + 1..).map_while(|seq| self.packed(Seq(seq))?.head());
-        let Some((floor, _)) = heads.take_while(|(_, view)| *view < before).last() else { return };
-        self.floor_time = self.get(floor.seq).expect("the entry was just read").time;
-        self.floor = floor;
-        self.sealed.retain(|segment| segment.last.seq > floor.seq);
+    ///
+    /// All partitions of a worker do this in one tick. So it visits few entries, and leaves it to the caller to
+    /// free the others.
+    pub(crate) fn purge(&mut self, before: CatalogVersion, store: &Writer) -> Option<PurgedEntries> {
+        // The last entry to be purged becomes the floor. Catalog versions do not decrease along the log.
+        let last_purged = self.last_where(|seq| Some(self.packed(seq)?.head()?.1 < before))?;
+        if last_purged == self.floor.seq {
+            return None;
+        }
+        let entry = self.get(last_purged)?;
+        self.floor_time = entry.time;
+        self.floor = entry.position;
+
+        let whole_segments = self.sealed.partition_point(|segment| segment.last.seq <= last_purged);
+        let mut segments = Vec::from_iter(self.sealed.drain(..whole_segments));
 
         // The oldest remaining segment may still begin with purged entries, so it is rebuilt without them.
         let oldest_end = self.sealed.front().unwrap_or(&self.open).last.seq;
-        let mut rebuilt = Segment::default().recycle(floor);
+        let mut rebuilt = Segment::default().recycle(self.floor);
         for entry in self.upto(oldest_end) {
             rebuilt.push(&entry);
         }
+        rebuilt.charge_orphans(|map| store.has(map));
         let oldest = self.sealed.front_mut().unwrap_or(&mut self.open);
-        *oldest = rebuilt;
+        segments.push(mem::replace(oldest, rebuilt));
 
-        // This also brings `sealed_bytes` up to date.
-        self.charge_orphans(store);
+        self.sealed_bytes = self.sealed.iter().map(Segment::size).sum();
+        self.drop_oldest();
+        Some(PurgedEntries { _segments: segments })
     }
 
     /// Makes equal long rows share their memory, with each other and with the store.

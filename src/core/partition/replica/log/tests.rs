@@ -204,3 +204,24 @@ fn the_stored_rows_of_refusals_and_jobs_are_not_copied() {
     assert!(log.bytes() < 3_000, "{}", log.bytes());
     assert!(log.get(Seq(1)).as_deref() == Some(&entry));
 }
+
+#[test]
+fn a_purge_removes_exactly_the_entries_of_earlier_catalog_versions() {
+    // Each catalog version has three entries, and each segment four.
+    for version in 0..=8 {
+        let mut log = log(64, usize::MAX);
+        for seq in 1..=18_u64 {
+            let view = CatalogVersion(seq.div_ceil(3));
+            let changes = Default::default();
+            log.push(&Entry { position: at(1, seq), time: Timestamp(0), view, answered: None, changes });
+            log.trim();
+        }
+
+        let purged = (3 * version.max(1) - 3).min(18);
+        assert_eq!(log.purge(CatalogVersion(version), &store()).is_some(), purged > 0);
+        assert_eq!(log.floor(), at(1, purged));
+        assert_eq!(after(&log, log.floor()), Ok(Vec::from_iter(purged + 1..=18)));
+        let in_segments: usize = log.segments_mut().map(|segment| segment.len()).sum();
+        assert_eq!(in_segments as u64, 18 - purged);
+    }
+}

@@ -176,7 +176,7 @@ impl Cluster {
                 Effect::ReadLog(_) => unreachable!("there are no disks"),
                 Effect::Differ(difference) => self.differences.push(difference),
                 Effect::Feed(_, event) => self.events.push(event),
-                Effect::Free(replica) => drop(replica),
+                Effect::Free(garbage) => drop(garbage),
             }
         }
     }
