@@ -8,7 +8,7 @@
 //! # Group commit
 //! Posting a message only puts it into the worker's mailbox. The tick begins when the thread has read all its
 //! ready sockets, so the writes of all connections and protocols, and the messages of other nodes, share it. A
-//! mailbox that has a [full batch](FULL_BATCH) does not wait for more.
+//! client that brings a [full batch](FULL_BATCH) by itself does not wait for others.
 //!
 //! # Threads
 //! Each worker has a *worker thread*, a single-threaded runtime that also serves client connections and the
@@ -28,7 +28,7 @@ use tokio::{sync::Notify, task::yield_now};
 
 use super::threads::requeue;
 
-/// The number of messages at which a tick no longer waits for more. Its fixed cost is small by then.
+/// The number of messages from one client that get a tick at once. Its fixed cost is small by then.
 const FULL_BATCH: usize = 64;
 
 thread_local! {
@@ -110,9 +110,10 @@ impl<W: Tick> Workers<W> {
 
     /// Posts the messages at each index to the worker with that number, and leaves the vectors empty.
     ///
-    /// A worker that then has a full batch runs on its own thread, so the workers share a large request among
+    /// A worker that gets a full batch runs on its own thread, so the workers share a large request among
     /// the cores. If that is the calling thread, the tick runs within this call. Its time thus counts towards the
-    /// time slice of the client that has caused it.
+    /// time slice of the client that has caused it. A client that merely adds the last few messages to
+    /// those of others must not run their tick: it would be charged for all, and then wait long for its next slice.
     pub(super) fn post_all(&self, by_worker: &mut [Vec<W::Message>]) {
         let mut runs_here = None;
         for (worker, messages) in by_worker.iter_mut().enumerate() {
@@ -120,10 +121,8 @@ impl<W: Tick> Workers<W> {
                 continue;
             }
 
-            let mut mailbox = self.workers[worker].mailbox.lock();
-            mailbox.messages.append(messages);
-            let is_full = mailbox.messages.len() >= FULL_BATCH;
-            drop(mailbox);
+            let is_full = messages.len() >= FULL_BATCH;
+            self.workers[worker].mailbox.lock().messages.append(messages);
 
             if !is_full {
                 self.schedule(worker);
@@ -192,12 +191,12 @@ impl<W: Tick> Workers<W> {
         drop(running);
 
         // This check follows the unlocking. A thread that has found the worker locked has left its messages to
-        // this one.
+        // this one. They may be many, so the worker's own thread takes over.
         let mailbox = entry.mailbox.lock();
         let has_more = !mailbox.messages.is_empty() || !mailbox.background.is_empty();
         drop(mailbox);
         if has_more {
-            self.schedule(worker);
+            self.threads[worker].add(worker);
         }
     }
 }
@@ -310,6 +309,18 @@ mod tests {
         fixture.on_thread(0, post).await;
         assert_eq!(fixture.next_tick().await.messages.len(), FULL_BATCH);
         assert_eq!(fixture.next_tick().await.messages, [FULL_BATCH]);
+    }
+
+    #[tokio::test]
+    async fn the_client_that_completes_a_batch_of_others_does_not_run_it() {
+        let mut fixture = Fixture::start();
+        let post = |workers: &Arc<Workers<Reporter>>| {
+            for message in 0..=FULL_BATCH {
+                workers.post_all(&mut [vec![message]]);
+            }
+        };
+        fixture.on_thread(0, post).await;
+        assert_eq!(fixture.next_tick().await.messages.len(), FULL_BATCH + 1);
     }
 
     #[tokio::test]
