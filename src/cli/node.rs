@@ -64,8 +64,10 @@ async fn serve(env: &CommandEnv, mut settings: Settings) -> Result {
     if let Some(file) = settings.audit_file.take() {
         server = server.audited_in(file);
     }
-    if let Some(export) = settings.trace_export.take() {
-        server = server.exporting_traces(export);
+    match &settings.trace_export {
+        Ok(Some(export)) => server = server.exporting_traces(export.clone()),
+        Ok(None) => {}
+        Err(error) => tracing::warn!("spans are not exported: {error}"),
     }
 
     // Every connection needs a file descriptor, so the limit of open files caps their number.

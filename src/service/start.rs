@@ -60,7 +60,7 @@ impl Service {
     /// it once per node, within a tokio runtime.
     ///
     /// # Errors
-    /// `invalid` if the audit log cannot be opened, or a header for the export of traces is malformed.
+    /// `invalid` if the audit log cannot be opened.
     pub fn start(grid: Grid, options: Options) -> Result<(Service, Background)> {
         let Options { limits, audit_file, has_operators_certificate, connectors: host, trace_export } =
             options;
@@ -88,10 +88,13 @@ impl Service {
         }
 
         let mut spans = None;
-        if let Some(options) = trace_export {
-            let (exporter, queue) = Exporter::new(&grid, options)?;
-            tasks.spawn(exporter.run());
-            spans = Some(queue);
+        match trace_export.map(|options| Exporter::new(&grid, options)) {
+            Some(Ok((exporter, queue))) => {
+                tasks.spawn(exporter.run());
+                spans = Some(queue);
+            }
+            Some(Err(error)) => tracing::warn!("spans are not exported: {error}"),
+            None => {}
         }
         let tracer = Arc::new(WriteTracer::new(&grid, limits.slow_write_ms, spans));
 

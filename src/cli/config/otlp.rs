@@ -29,7 +29,8 @@ pub(super) fn read(endpoint: Option<&str>, environment: &Environment) -> Result<
     }
 
     // Only the variable for traces has the whole URL. The others have the base for all kinds of telemetry.
-    let with_path = |base: &str| format!("{}/v1/traces", base.trim_end_matches('/'));
+    let with_path =
+        |base: &str| format!("{}/v1/traces", base.trim_end_matches('/').trim_end_matches("/v1/traces"));
     let url = if let Some(base) = endpoint {
         with_path(base)
     } else if let Some(url) = variable("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT") {
@@ -39,16 +40,13 @@ pub(super) fn read(endpoint: Option<&str>, environment: &Environment) -> Result<
     } else {
         return Ok(None);
     };
-    if !url.starts_with("http://") && !url.starts_with("https://") {
-        return Err(Error::invalid("the OTLP endpoint is not a URL with `http://` or `https://`").hint(
-            "set `telemetry.otlp_endpoint` or OTEL_EXPORTER_OTLP_ENDPOINT to a value such as \
-             http://localhost:4318",
-        ));
-    }
+    check_url("OTEL_EXPORTER_OTLP_[TRACES_]ENDPOINT", &url)?;
 
-    let headers = parse_pairs("OTEL_EXPORTER_OTLP_HEADERS", exporter_variable("HEADERS"))?;
+    let headers = parse_pairs("OTEL_EXPORTER_OTLP_[TRACES_]HEADERS", exporter_variable("HEADERS"))?;
     let ca = exporter_variable("CERTIFICATE").map(fs::read_to_string).transpose().map_err(|error| {
-        Error::invalid(format!("the file that OTEL_EXPORTER_OTLP_CERTIFICATE names cannot be read: {error}"))
+        Error::invalid(format!(
+            "the file that OTEL_EXPORTER_OTLP_[TRACES_]CERTIFICATE names cannot be read: {error}"
+        ))
     })?;
 
     let mut resource = parse_pairs("OTEL_RESOURCE_ATTRIBUTES", variable("OTEL_RESOURCE_ATTRIBUTES"))?;
@@ -56,6 +54,21 @@ pub(super) fn read(endpoint: Option<&str>, environment: &Environment) -> Result<
         resource.insert("service.name".to_owned(), name.to_owned());
     }
     Ok(Some(TraceExport { url, headers, ca, resource }))
+}
+
+/// Refuses an endpoint that is no HTTP URL, or has credentials, which would not be sent. `name` says where it comes from.
+pub(super) fn check_url(name: &str, url: &str) -> Result<()> {
+    let Some(rest) = url.strip_prefix("http://").or_else(|| url.strip_prefix("https://")) else {
+        return Err(Error::invalid(format!("{name} is not a URL with `http://` or `https://`"))
+            .hint("use a value such as http://localhost:4318"));
+    };
+
+    let authority = rest.split_once('/').map_or(rest, |(authority, _)| authority);
+    if authority.contains('@') {
+        return Err(Error::invalid(format!("{name} contains a user name"))
+            .hint("pass credentials as a header, in OTEL_EXPORTER_OTLP_HEADERS"));
+    }
+    Ok(())
 }
 
 /// Parses a list such as `a=1,b=two%20words`. The error does not quote it, because it may contain secrets.
@@ -89,6 +102,7 @@ mod tests {
         assert_eq!(url(None, &[(BASE.0, "")]), None);
         assert_eq!(url(None, &[BASE]).unwrap(), "http://base:4318/v1/traces");
         assert_eq!(url(None, &[BASE, TRACES]).unwrap(), "https://traces/in");
+        assert_eq!(url(Some("http://set/v1/traces"), &[]).unwrap(), "http://set/v1/traces");
         assert_eq!(url(Some("http://set"), &[BASE, TRACES]).unwrap(), "http://set/v1/traces");
         assert_eq!(url(Some("http://set"), &[("OTEL_SDK_DISABLED", "TRUE")]), None);
         assert_eq!(url(None, &[BASE, ("OTEL_TRACES_EXPORTER", "none")]), None);
@@ -99,6 +113,7 @@ mod tests {
     #[test]
     fn malformed_values_are_refused_without_being_quoted() {
         assert!(export(Some("localhost:4318"), &[]).unwrap_err().message.contains("not a URL"));
+        assert!(export(Some("http://me:secret@host"), &[]).unwrap_err().message.ends_with("a user name"));
 
         let error = export(None, &[BASE, ("OTEL_EXPORTER_OTLP_HEADERS", "Bearer secret")]).unwrap_err();
         assert!(error.message.contains("key=value") && !error.to_string().contains("secret"), "{error}");

@@ -46,8 +46,9 @@ pub struct Settings {
     pub connectors: embergrid_connectors::Options,
     /// The logging options.
     pub telemetry: TelemetrySection,
-    /// The destination of spans; `None` disables their export.
-    pub trace_export: Option<TraceExport>,
+    /// The destination of spans; `None` disables their export. An error is about the `OTEL_*` variables. It
+    /// must not stop the node, which may have inherited them.
+    pub trace_export: Result<Option<TraceExport>>,
 }
 
 impl Settings {
@@ -68,7 +69,12 @@ impl Settings {
         let secret = secret::read(&environment, secret::SECRET)?;
         let mut settings = Settings::compose(config, secret, secret::administrator(&environment)?)?;
         settings.node.previous_secret = secret::read(&environment, secret::PREVIOUS)?;
-        settings.trace_export = otlp::read(settings.telemetry.otlp_endpoint.as_deref(), &environment)?;
+
+        let endpoint = settings.telemetry.otlp_endpoint.as_deref();
+        if let Some(url) = endpoint {
+            otlp::check_url("`telemetry.otlp_endpoint`", url)?;
+        }
+        settings.trace_export = otlp::read(endpoint, &environment);
         Ok(settings)
     }
 
@@ -158,7 +164,7 @@ impl Settings {
                 data_dir: config.node.data_dir.clone(),
             },
             telemetry: config.telemetry.clone(),
-            trace_export: None,
+            trace_export: Ok(None),
             node,
             server,
             config,
