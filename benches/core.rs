@@ -124,6 +124,7 @@ impl Grid {
             deadline_us: None,
             precedence: Default::default(),
             ranks: Vec::new(),
+            is_bulk: false,
         }))
     }
 

@@ -170,6 +170,7 @@ impl Grid {
             deadline_us: None,
             precedence: Default::default(),
             ranks: Vec::new(),
+            is_bulk: false,
         };
         (PartitionId(partition as u16), Box::new(request))
     }

@@ -39,6 +39,8 @@ pub(super) struct EncodedOp {
     key_len: u16,
     is_write: bool,
     is_statement: bool,
+    /// Whether it belongs to a [bulk call](crate::wire::is_bulk_call).
+    pub(super) is_bulk: bool,
 }
 
 impl EncodedOp {
@@ -50,7 +52,15 @@ impl EncodedOp {
         bytes.extend_from_slice(key);
         encoding::message::encode(2, request, &mut bytes);
         let key_len = key.len() as u16;
-        EncodedOp { bytes: bytes.into(), cluster: 0, key_at: 0, key_len, is_write: false, is_statement: true }
+        EncodedOp {
+            bytes: bytes.into(),
+            cluster: 0,
+            key_at: 0,
+            key_len,
+            is_write: false,
+            is_statement: true,
+            is_bulk: false,
+        }
     }
 
     /// Whether it belongs among the statements of a frame.
@@ -165,6 +175,7 @@ impl<'a> OpEncoder<'a> {
             key_len: key.len() as u16,
             is_write: !verb.is_read(),
             is_statement: false,
+            is_bulk: false,
         }
     }
 }

@@ -29,7 +29,7 @@ use super::{
     unary::RETRY,
 };
 use crate::wire::{
-    TraceParent,
+    TraceParent, is_bulk_call,
     v1::{self, op::Verb},
 };
 
@@ -46,7 +46,7 @@ pub struct Map {
 #[derive(Clone, Debug)]
 struct Inner {
     client: Client,
-    /// Shared with the handles that differ only in their idempotency key or their trace.
+    /// The description is shared with the handles that differ only in their idempotency key or their trace.
     description: Arc<RwLock<Arc<Description>>>,
     idempotency_key: Option<Bytes>,
     traceparent: Option<Bytes>,
@@ -185,18 +185,28 @@ impl Map {
         for (key, verb) in ops {
             encoded.push(encode(&mut encoder, key, &verb, |row| occurrences.count(row))?);
         }
+
+        if is_bulk_call(encoded.len()) {
+            for op in &mut encoded {
+                op.is_bulk = true;
+            }
+        }
         Ok(encoded)
     }
 
     /// Sends operations, each with its occurrence (the number of earlier writes to its row under the
     /// idempotency key). The answers come in their order. An operation that cannot be encoded fails alone.
-    pub(super) async fn call_each(&self, ops: &[(&Key, &Verb, u32)]) -> Vec<Answer> {
+    /// `is_bulk` says whether they are part of a bulk call.
+    pub(super) async fn call_each(&self, ops: &[(&Key, &Verb, u32)], is_bulk: bool) -> Vec<Answer> {
         let mut encoder = self.encoder();
         let mut encoded = EncodedOps::with_capacity(ops.len());
         let mut refused = Vec::new();
         for (at, (key, verb, occurrence)) in ops.iter().enumerate() {
             match encode(&mut encoder, *key, verb, |_| *occurrence) {
-                Ok(op) => encoded.push(op),
+                Ok(mut op) => {
+                    op.is_bulk = is_bulk;
+                    encoded.push(op);
+                }
                 Err(error) => refused.push((at, error)),
             }
         }

@@ -1,11 +1,11 @@
 //! The slow write log, `embergrid cluster slow-writes`, and the metrics of the stages.
 
-use std::{fs, process::Command};
+use std::{fs, io::Write, net::TcpStream, process::Command, thread::sleep, time::Duration};
 
 use embergrid_client::Client;
 use serde_json::json;
 
-use crate::process::Node;
+use crate::process::{Node, eventually};
 
 /// The writes of a batch wait for each other, and no node executes so many within a millisecond.
 const ROWS: u64 = 3_000;
@@ -57,4 +57,42 @@ async fn a_threshold_of_zero_logs_nothing_but_the_stages_are_still_measured() {
         |stage| node.metric(&format!("embergrid_write_stage_duration_seconds_count{{stage=\"{stage}\"}}"));
     assert!((ROWS / 2..=ROWS).contains(&count("queue").unwrap()));
     assert_eq!(count("score"), Some(0));
+}
+
+#[test]
+fn a_write_whose_client_has_given_up_is_logged() {
+    let cluster = Node::found(2);
+    cluster[0].run(&["map", "create", "blobs", "--plain"]).json();
+    eventually(|| {
+        let partitions = &cluster[0].run(&["cluster", "status"]).json()["partitions"];
+        partitions["healthy"] == partitions["total"]
+    });
+
+    // Half of the keys have their primary on the first node, and wait there for their paused backup.
+    cluster[1].running.signal("STOP");
+    let mut sockets = Vec::new();
+    for key in 0..40 {
+        let mut socket = TcpStream::connect(&cluster[0].address).unwrap();
+        write!(
+            socket,
+            "PUT /v1/maps/blobs/rows/{key} HTTP/1.1\r\nhost: localhost\r\ncontent-length: 2\r\n\r\n\"\""
+        )
+        .unwrap();
+        sockets.push(socket);
+    }
+
+    // The clients wait for longer than the threshold, and are gone before the backup answers.
+    sleep(Duration::from_millis(500));
+    drop(sockets);
+    sleep(Duration::from_millis(200));
+    cluster[1].running.signal("CONT");
+
+    eventually(|| cluster[0].metric("embergrid_slow_writes_total").is_some_and(|writes| writes > 0));
+}
+
+#[test]
+fn malformed_variables_of_opentelemetry_do_not_stop_a_node() {
+    let endpoint = "OTEL_EXPORTER_OTLP_ENDPOINT";
+    Node::start_with(&[], &[(endpoint, "collector:4317")]);
+    Node::start_with(&[], &[(endpoint, "http://localhost:4318"), ("OTEL_EXPORTER_OTLP_HEADERS", "a b=c")]);
 }

@@ -1,8 +1,11 @@
-//! The writes of many connections share the ticks of a worker.
+//! The writes of many connections share the ticks of a worker, and live ones do not wait behind a load.
 
-use std::sync::mpsc;
+use std::{collections::BTreeSet, future::poll_fn, sync::mpsc};
 
+use embergrid_api::report::slow_writes::WriteStage;
+use embergrid_core::partition::{Op, PutMode, ReplyTo, Request};
 use embergrid_node::runtime::Options;
+use embergrid_types::Key;
 use serde_json::json;
 use tokio::{
     sync::oneshot,
@@ -12,6 +15,7 @@ use tokio::{
 use crate::{
     node::PAYMENTS,
     nodes::{Cluster, options, soon},
+    scoring::{patients, screening},
 };
 
 const CLIENTS: u64 = 48;
@@ -59,4 +63,48 @@ async fn writes_that_wait_in_many_connections_are_executed_together() {
     // Timers and leases cause some ticks too.
     let taken = ticks.value() - before;
     assert!(taken <= CLIENTS / 2, "{CLIENTS} writes took {taken} ticks");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_live_write_is_scored_before_the_bulk_writes_that_came_earlier() {
+    const LAST: u64 = 100;
+
+    // Every batch runs on the worker's thread, so the writes leave the stage `score` batch by batch.
+    let options = Options { workers: Some(1), backup_count: 0, inline_us: u64::MAX, ..options() };
+    let cluster = Cluster::found_with(1, options).await;
+    let grid = cluster.grid(0);
+    let value = screening(&cluster.client(0).await).await.pack(&patients()[0].1).unwrap();
+
+    let mut requests = Vec::new();
+    for tag in 0..=LAST {
+        let request = Request {
+            reply_to: ReplyTo { connection: 0, tag },
+            id: None,
+            acknowledged_below: 0,
+            fingerprint: Default::default(),
+            map: grid.catalog().map("screening").unwrap().id,
+            key: Key::from(tag.cast_signed()),
+            op: Op::Put { value: value.clone(), mode: PutMode::Always, want_old: false, ttl: None },
+            deadline_us: None,
+            precedence: Default::default(),
+            ranks: Vec::new(),
+            is_bulk: tag != 0 && tag != LAST,
+        };
+        requests.push((grid.partition_of(&request.key), Box::new(request)));
+    }
+    let mut connection = grid.connect();
+    connection.submit(&mut requests);
+
+    let mut replies = Vec::new();
+    while replies.len() <= LAST as usize {
+        soon(poll_fn(|cx| connection.poll_replies(cx, &mut replies))).await;
+    }
+    assert!(replies.iter().all(|reply| reply.answer.is_ok()));
+
+    // All writes have entered that stage in one tick, so its duration gives their order.
+    replies.sort_by_key(|reply| {
+        reply.timeline.finish(0, 0).find(|(stage, _)| *stage == WriteStage::Score).unwrap().1
+    });
+    let first = BTreeSet::from([replies[0].tag, replies[1].tag]);
+    assert_eq!(first, BTreeSet::from([0, LAST]));
 }

@@ -29,6 +29,7 @@ fn put(map: MapId, key: i64, session: SessionId, number: u64) -> Request {
         deadline_us: None,
         precedence: Default::default(),
         ranks: Vec::new(),
+        is_bulk: false,
     }
 }
 

@@ -56,26 +56,26 @@ pub struct StageTime {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum WriteStage {
-    /// Waiting for its partition to start on it.
+    /// The write waits for its partition to start on it.
     #[default]
     Queue,
-    /// Waiting for earlier writes to the same key.
+    /// The write waits for earlier writes to the same key.
     Lock,
-    /// Waiting for its entry processor.
+    /// The write waits for its entry processor.
     Processor,
-    /// Waiting for lookups and windows from other partitions.
+    /// The write waits for lookups and windows from other partitions.
     Context,
-    /// Waiting for its models.
+    /// The write waits for its models.
     Score,
-    /// Waiting for earlier events of the same entity.
+    /// The write waits for earlier events of the same entity.
     Order,
-    /// Waiting for the log on the primary's disk.
+    /// The write waits for the log on the primary's disk.
     Disk,
-    /// Waiting for the backups, including their disks.
+    /// The write waits for the backups, including their disks.
     Replication,
-    /// Waiting for its events to reach the windows of other entities.
+    /// The write waits for its events to reach the windows of other entities.
     Delivery,
-    /// Waiting for the client's connection to take the reply.
+    /// The write waits for the client's connection to take the reply.
     Reply,
 }
 

@@ -127,19 +127,24 @@ impl Stream for Writer {
 
         let cluster = session.identity().map_or(0, |identity| identity.cluster);
         let mut statements = Packed::default();
+        let mut bulk = false;
         // The session passes each operation of the next frame to the closure. It returns the request number
         // below which all answers have arrived, or `None` if there is nothing to send.
-        let acknowledged_below =
-            session.frame(link, this.shared.now_us(), |op, tag, number| match op.is_statement() {
-                true => op.append_statement_to(&mut statements, tag),
-                false => op.append_to(frame, tag, number, cluster),
-            });
+        let acknowledged_below = session.frame(link, this.shared.now_us(), |op, tag, number| {
+            bulk |= op.is_bulk;
+            if op.is_statement() {
+                op.append_statement_to(&mut statements, tag);
+            } else {
+                op.append_to(frame, tag, number, cluster);
+            }
+        });
         if let Some(acknowledged_below) = acknowledged_below {
             let ops = frame.take(usize::MAX);
             return Poll::Ready(Some(ClientFrame {
                 acknowledged_below,
                 ops,
                 statements,
+                bulk,
                 ..Default::default()
             }));
         }

@@ -34,7 +34,7 @@ impl ClusterClock {
         // `Locate` changes nothing, and its answer carries the node's time. The 0 is the occurrence, which
         // only matters for writes.
         let locate = Verb::Locate(v1::LocateOp { value: Bytes::copy_from_slice(row) });
-        let mut answers = timeout(MAX_WAIT, map.call_each(&[(key, &locate, 0)])).await.ok()?;
+        let mut answers = timeout(MAX_WAIT, map.call_each(&[(key, &locate, 0)], false)).await.ok()?;
 
         match answers.pop()? {
             Ok(Answer::Located(located)) if located.cluster_time_us != 0 => {

@@ -31,7 +31,10 @@ use super::{
 use crate::{
     Map, Put, Sql,
     occurrences::Occurrences,
-    wire::v1::{self, PutMode, op::Verb},
+    wire::{
+        is_bulk_call,
+        v1::{self, PutMode, op::Verb},
+    },
 };
 
 /// The number of rows that are read before yielding to the connections.
@@ -370,7 +373,7 @@ impl Loader {
         let rows = Vec::from_iter(
             batch.iter().map(|attempt| (self.load.key(attempt), part[attempt.row].verb.row())),
         );
-        let ranks = self.map.ranks(&rows).await;
+        let ranks = self.map.ranks(&rows, is_bulk_call(part.len())).await;
         Some((batch, ranks))
     }
 
@@ -385,7 +388,7 @@ impl Loader {
                 entry.occurrence,
             )
         }));
-        self.map.put_answers(self.map.call_each(&ops).await).await
+        self.map.put_answers(self.map.call_each(&ops, is_bulk_call(part.len())).await).await
     }
 
     /// Counts the final result of a row for the report, and turns it into an answer.

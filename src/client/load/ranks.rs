@@ -60,23 +60,23 @@ impl OrderedRows {
 
 impl Map {
     /// The ranks of each packed row of a batch. A row whose entities cannot be found gets none: its put
-    /// reports the error.
-    pub(super) async fn ranks(&self, rows: &[(&Key, &[u8])]) -> Vec<Vec<BatchRank>> {
+    /// reports the error. `is_bulk` says whether the batch is part of a bulk call.
+    pub(super) async fn ranks(&self, rows: &[(&Key, &[u8])], is_bulk: bool) -> Vec<Vec<BatchRank>> {
         let map = self.description();
         let windows: Vec<_> = match map.window_columns.iter().all(|entity| entity.column.is_some()) {
             true => rows.iter().map(|(key, row)| map.window_keys(key, row).unwrap_or_default()).collect(),
-            false => self.locate(rows).await,
+            false => self.locate(rows, is_bulk).await,
         };
         assign_ranks(crate::unique::unique_id(), &windows)
     }
 
     /// Has the nodes evaluate the entities of the rows: the SDK has no interpreter for expressions.
-    async fn locate(&self, rows: &[(&Key, &[u8])]) -> Vec<Vec<WindowKey>> {
+    async fn locate(&self, rows: &[(&Key, &[u8])], is_bulk: bool) -> Vec<Vec<WindowKey>> {
         let verbs = Vec::from_iter(
             rows.iter().map(|(_, row)| Verb::Locate(v1::LocateOp { value: Bytes::copy_from_slice(row) })),
         );
         let ops = Vec::from_iter(rows.iter().zip(&verbs).map(|((key, _), verb)| (*key, verb, 0)));
-        let windows = self.call_each(&ops).await.into_iter().map(|answer| match answer {
+        let windows = self.call_each(&ops, is_bulk).await.into_iter().map(|answer| match answer {
             Ok(Answer::Located(located)) => {
                 located.windows.into_iter().filter_map(v1::WindowKey::checked).collect()
             }

@@ -29,6 +29,8 @@ pub struct ClientFrame {
     pub goodbye: bool,
     /// Each a [`v1::StatementOp`].
     pub statements: Packed<5>,
+    /// Whether any operation belongs to a [bulk call](super::is_bulk_call).
+    pub bulk: bool,
 }
 
 /// To the SDK: the message `ServerFrame`.
@@ -55,6 +57,9 @@ impl Message for ClientFrame {
         if !self.statements.is_empty() {
             buf.put_slice(&self.statements.0);
         }
+        if self.bulk {
+            encoding::bool::encode(6, &self.bulk, buf);
+        }
     }
 
     fn merge_field(
@@ -70,6 +75,7 @@ impl Message for ClientFrame {
             3 => self.ops.merge(wire_type, buf, ctx),
             4 => encoding::bool::merge(wire_type, &mut self.goodbye, buf, ctx),
             5 => self.statements.merge(wire_type, buf, ctx),
+            6 => encoding::bool::merge(wire_type, &mut self.bulk, buf, ctx),
             _ => encoding::skip_field(wire_type, tag, buf, ctx),
         }
     }
@@ -81,6 +87,7 @@ impl Message for ClientFrame {
             + self.ops.0.len()
             + if self.goodbye { encoding::bool::encoded_len(4, &true) } else { 0 }
             + self.statements.0.len()
+            + if self.bulk { encoding::bool::encoded_len(6, &true) } else { 0 }
     }
 
     fn clear(&mut self) {
@@ -375,6 +382,8 @@ mod tests {
         goodbye: bool,
         #[prost(message, repeated, tag = "5")]
         statements: Vec<v1::StatementOp>,
+        #[prost(bool, tag = "6")]
+        bulk: bool,
     }
 
     fn op() -> impl Strategy<Value = v1::Op> {
@@ -400,14 +409,15 @@ mod tests {
             hello in prop::option::of(any::<u64>()),
             acknowledged_below: u64,
             goodbye: bool,
+            bulk: bool,
             tags in prop::collection::vec(any::<u32>(), 0..3),
         ) {
             let statements = Vec::from_iter(tags.into_iter().map(|tag| v1::StatementOp { tag, request: None }));
             let hello = hello.map(|session| v1::Hello { session: Some(session), ..Default::default() });
-            let bytes = Generated { hello: hello.clone(), acknowledged_below, ops: ops.clone(), goodbye, statements: statements.clone() }.encode_to_vec();
+            let bytes = Generated { hello: hello.clone(), acknowledged_below, ops: ops.clone(), goodbye, statements: statements.clone(), bulk }.encode_to_vec();
             let frame = ClientFrame::decode(&bytes[..]).unwrap();
             prop_assert_eq!(frame.encode_to_vec(), bytes);
-            prop_assert_eq!((frame.hello, frame.acknowledged_below, frame.goodbye), (hello, acknowledged_below, goodbye));
+            prop_assert_eq!((frame.hello, frame.acknowledged_below, frame.goodbye, frame.bulk), (hello, acknowledged_below, goodbye, bulk));
             prop_assert_eq!(read::<v1::Op, 3>(frame.ops), ops);
             prop_assert_eq!(read::<v1::StatementOp, 5>(frame.statements), statements);
         }

@@ -16,3 +16,10 @@ pub const MAX_OUTSTANDING: u32 = 4096;
 /// The maximum size of an encoded `SqlRequest` in a session, in bytes. Decoding it takes no more than one
 /// time slice, the time for which a session may work before other tasks of its thread run.
 pub const MAX_STATEMENT_BYTES: usize = 64 << 10;
+
+/// Whether a call or a request with so many rows is a *bulk call*. Nobody waits for a single one of its rows, so
+/// a node lets other requests go first. The limit is above the candidates that a ranking usually scores at once.
+/// The Java SDK cuts its longer calls into requests of this length.
+pub fn is_bulk_call(rows: usize) -> bool {
+    rows >= 1_000
+}

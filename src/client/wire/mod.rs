@@ -40,7 +40,7 @@ pub use event::event_kind;
 pub use frame::{ClientFrame, Element, Elements, Packed, ServerFrame, TAG};
 pub use identity::check_cluster;
 pub use ledger_file::LedgerFile;
-pub use limits::{MAX_EXECUTE_BYTES, MAX_FRAME_BYTES, MAX_OUTSTANDING, MAX_STATEMENT_BYTES};
+pub use limits::{MAX_EXECUTE_BYTES, MAX_FRAME_BYTES, MAX_OUTSTANDING, MAX_STATEMENT_BYTES, is_bulk_call};
 pub use op::OpRef;
 pub use parameters::{decode_parameters, encode_parameters};
 pub use raw::RawCodec;

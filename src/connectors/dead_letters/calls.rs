@@ -121,6 +121,7 @@ impl EditLetters {
                 deadline_us: None,
                 precedence: Precedence::default(),
                 ranks: Vec::new(),
+                is_bulk: false,
             }));
         }
 

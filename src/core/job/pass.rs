@@ -31,7 +31,7 @@ use crate::{
 /// The delays between the attempts of one step.
 pub(super) const RETRY: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(250));
 /// The most rows in one batch while the node serves live requests.
-const SHORT_BATCH_ROWS: usize = 64;
+const SHORT_BATCH_ROWS: usize = 32;
 /// A pass is stalled when the same transient error has stopped it for this many seconds.
 const STALL_SECONDS: u64 = 60;
 

@@ -80,7 +80,7 @@ pub use lookup_memory::{LookupMemory, MemoryPermit};
 pub use messages::{
     amendment::{Amendment, Rebase},
     barrier::{Barrier, BarrierPosition},
-    effect::{Difference, Effect, FillKind, ReasonsTask, ScoreTask},
+    effect::{Difference, Effect, FillKind, ReasonsTask, ScoreTask, ScoreWaiter},
     exchange::{Announcement, Delivery, Exchange, OutboxEvent, Read, ReadId},
     frame::{Body, Frame, Standing, Verdict},
     input::Input,

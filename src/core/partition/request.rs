@@ -42,6 +42,8 @@ pub struct Request {
     /// The row's ranks among the rows of its batch that count for the same entity's rolling features. Rows
     /// with higher ranks wait until the request has either used or skipped each of these (rule 93).
     pub ranks: Vec<BatchRank>,
+    /// Whether it is one of many rows of a load, a source or a job. Other writes do not wait behind its scores.
+    pub is_bulk: bool,
 }
 
 impl Request {
@@ -58,6 +60,7 @@ impl Request {
             deadline_us: None,
             precedence: Precedence::default(),
             ranks: Vec::new(),
+            is_bulk: true,
         })
     }
 

@@ -1,93 +1,119 @@
 //! The rule by which background work gives way to live requests.
 //!
-//! *Background work* is work on many rows, where nobody waits for a single one: jobs, scans, snapshots and
-//! bulk loads. A *live request* has only a few operations, and its latency matters. Running work cannot be
-//! preempted by the node, and the operating system preempts it only after milliseconds. So:
+//! *Background work* is work on many rows, where nobody waits for a single one: jobs, scans, snapshots, and the
+//! bulk calls of clients. Every other request is *live*, and its latency matters. The node cannot preempt
+//! running work, and the operating system preempts it only after milliseconds. So:
 //!
-//! - Background work runs in short slices, and offers its core to other threads after each.
+//! - Background work runs in short slices, and offers its core to other threads after each. The slice of a
+//!   snapshot is one partition.
 //! - While the node serves live requests, the batches that background work hands to the workers are short too.
 //!   On an idle node they are long, because those cost less for each row.
-//! - If the node serves live requests and another thread has taken the offered core, cores are scarce. The
-//!   work then pauses. On a machine with idle cores it never does, so it keeps its speed there.
+//! - If another thread takes the offered core, cores are scarce. While live requests keep arriving, all
+//!   background work of the node then takes turns, one slice every few milliseconds. On a machine with idle
+//!   cores it never pauses, so it keeps its speed there.
 //!
 //! A low priority for its threads would be simpler. But background work takes locks that the workers need, and
 //! on a busy machine it would then hold them for a long time.
 
-use std::{
-    sync::atomic::{AtomicU64, Ordering::Relaxed},
-    thread,
-    time::Duration,
-};
+use std::{thread, time::Duration};
 
-use super::{grid::Grid, shared::Shared};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 
-/// A request with fewer operations than this is live.
-const LIVE_OPERATIONS: usize = 32;
-/// The longest time for which background work gives way after a live request, in microseconds.
-const LIVE_FOR_US: u64 = 1_000_000;
+use super::{clock::Clock, grid::Grid, recent::Recent};
+
+/// The time for which background work uses short batches after a live request, in microseconds.
+const SHORT_BATCHES_FOR_US: u64 = 1_000_000;
+/// The time for which a live request, or a core that was taken, is a reason to pause. Pauses cost far more speed
+/// than short batches do, so an occasional request must not cause them for long.
+const PAUSES_FOR_US: u64 = 30_000;
 /// A yield that takes longer than this has let another thread run. Otherwise it takes about a microsecond.
 const CONTENDED_YIELD_US: u64 = 30;
-/// The pause after a slice while cores are scarce. It is several times as long as a slice, and as a write.
-const PAUSE: Duration = Duration::from_millis(2);
+/// The time between two slices while cores are scarce. It is several times as long as a slice, together with
+/// the work that the slice causes at the primaries and their backups.
+const TURN_US: u64 = 4_000;
+/// The longest pause, however much work waits for its turn. The deadlines of a load's rows run meanwhile.
+const MAX_PAUSE_US: u64 = 40_000;
 
-/// Tracks whether a node serves live requests.
-#[derive(Debug, Default)]
-pub(super) struct LiveRequests {
-    until_us: AtomicU64,
+/// The role of a client's request in the rule.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Priority {
+    /// Background work gives way to the request.
+    Live,
+    /// The request is a bulk call, or a part of one.
+    Background,
 }
 
-impl LiveRequests {
-    /// Records a request with so many operations.
-    pub(super) fn note(&self, operations: usize, now_us: u64) {
-        // The period is renewed only after half of it has passed, so that threads mostly just read the cache
-        // line.
-        if operations < LIVE_OPERATIONS && self.until_us.load(Relaxed) < now_us + LIVE_FOR_US / 2 {
-            self.until_us.store(now_us + LIVE_FOR_US, Relaxed);
+/// Paces the background work of a node.
+#[derive(Debug)]
+pub struct Pacer {
+    clock: Clock,
+    request_for_batches: Recent<SHORT_BATCHES_FOR_US>,
+    request_for_pauses: Recent<PAUSES_FOR_US>,
+    taken_core: Recent<PAUSES_FOR_US>,
+    /// The time of the last turn that was given out.
+    last_turn_us: Mutex<u64>,
+}
+
+impl Pacer {
+    pub(super) fn new(clock: Clock) -> Self {
+        Pacer {
+            clock,
+            request_for_batches: Recent::default(),
+            request_for_pauses: Recent::default(),
+            taken_core: Recent::default(),
+            last_turn_us: Mutex::new(0),
         }
     }
 
-    fn are_recent(&self, now_us: u64) -> bool {
-        now_us < self.until_us.load(Relaxed)
-    }
-
-    /// The pause after a slice, given the times at which its thread began and ended to yield.
-    fn pause_after_yield(&self, began_us: u64, ended_us: u64) -> Option<Duration> {
-        let is_contended = ended_us - began_us > CONTENDED_YIELD_US;
-        if is_contended && self.are_recent(ended_us) { Some(PAUSE) } else { None }
-    }
-}
-
-impl Shared {
-    /// See [`Grid::offer_core`].
-    fn offer_core(&self) -> Option<Duration> {
-        let began_us = self.clock.mono_us();
-        thread::yield_now();
-        self.live_requests.pause_after_yield(began_us, self.clock.mono_us())
-    }
-
-    /// See [`Grid::give_way`].
-    pub(super) fn give_way(&self) {
-        if let Some(pause) = self.offer_core() {
-            thread::sleep(pause);
+    /// Records that a request has arrived.
+    pub(super) fn note_request(&self, priority: Priority, now_us: u64) {
+        if priority == Priority::Live {
+            self.request_for_batches.note(now_us);
+            self.request_for_pauses.note(now_us);
         }
     }
-}
 
-impl Grid {
-    /// Whether a live request, one with only a few operations, has arrived within about the last second.
+    /// Whether a live request has arrived within about the last second.
     pub fn has_live_requests(&self) -> bool {
-        self.inner.shared.live_requests.are_recent(self.mono_us())
+        self.request_for_batches.is_recent(self.clock.mono_us())
     }
 
     /// Ends a slice of background work, and offers this thread's core to other threads. Returns the time for
     /// which the work has to pause, if it does.
     pub fn offer_core(&self) -> Option<Duration> {
-        self.inner.shared.offer_core()
+        let began_us = self.clock.mono_us();
+        thread::yield_now();
+        self.pause_after_yield(began_us, self.clock.mono_us())
     }
 
     /// Like [`offer_core`](Self::offer_core), but blocks the thread for the pause.
     pub fn give_way(&self) {
-        self.inner.shared.give_way();
+        if let Some(pause) = self.offer_core() {
+            thread::sleep(pause);
+        }
+    }
+
+    /// The pause after a slice, given the times at which its thread began and ended to yield.
+    fn pause_after_yield(&self, began_us: u64, ended_us: u64) -> Option<Duration> {
+        if ended_us - began_us > CONTENDED_YIELD_US {
+            self.taken_core.note(ended_us);
+        }
+        if !self.taken_core.is_recent(ended_us) || !self.request_for_pauses.is_recent(ended_us) {
+            return None;
+        }
+
+        let mut last_turn_us = self.last_turn_us.lock();
+        let pause_us = (last_turn_us.saturating_sub(ended_us) + TURN_US).min(MAX_PAUSE_US);
+        *last_turn_us = ended_us + pause_us;
+        Some(Duration::from_micros(pause_us))
+    }
+}
+
+impl Grid {
+    /// The pacer through which background work gives way.
+    pub fn pacer(&self) -> &Pacer {
+        &self.inner.shared.pacer
     }
 }
 
@@ -95,15 +121,29 @@ impl Grid {
 mod tests {
     use super::*;
 
-    #[test]
-    fn work_pauses_only_if_its_core_is_wanted_while_there_are_live_requests() {
-        let live = LiveRequests::default();
-        live.note(LIVE_OPERATIONS, 0);
-        assert_eq!(live.pause_after_yield(0, 1_000), None);
+    fn pause_us(pacer: &Pacer, at_us: u64, yield_us: u64) -> Option<u64> {
+        pacer.pause_after_yield(at_us - yield_us, at_us).map(|pause| pause.as_micros() as u64)
+    }
 
-        live.note(1, 1_000);
-        assert_eq!(live.pause_after_yield(2_000, 3_000), Some(PAUSE));
-        assert_eq!(live.pause_after_yield(2_000, 2_001), None);
-        assert_eq!(live.pause_after_yield(LIVE_FOR_US, LIVE_FOR_US + 1_000), None);
+    #[test]
+    fn work_pauses_only_while_cores_are_scarce_and_live_requests_arrive() {
+        let pacer = Pacer::new(Clock::start());
+        pacer.note_request(Priority::Background, 0);
+        assert_eq!(pause_us(&pacer, 1_000, 100), None);
+
+        pacer.note_request(Priority::Live, 100_000);
+        assert_eq!(pause_us(&pacer, 101_000, 1), None);
+        assert_eq!(pause_us(&pacer, 102_000, 100), Some(TURN_US));
+        assert_eq!(pause_us(&pacer, 110_000, 1), Some(TURN_US));
+        assert_eq!(pause_us(&pacer, 100_000 + PAUSES_FOR_US, 100), None);
+    }
+
+    #[test]
+    fn concurrent_work_takes_turns_but_waits_for_a_bounded_time() {
+        let pacer = Pacer::new(Clock::start());
+        pacer.note_request(Priority::Live, 0);
+        for turn in 1..20 {
+            assert_eq!(pause_us(&pacer, 1_000, 100), Some((turn * TURN_US).min(MAX_PAUSE_US)));
+        }
     }
 }

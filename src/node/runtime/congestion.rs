@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use embergrid_types::SessionId;
 use tokio::sync::Notify;
 
-use super::{grid::Grid, shared::Shared};
+use super::{background::Priority, grid::Grid, recent::Recent, shared::Shared};
 
 /// The factor by which batches and queues may be longer while they delay no other client.
 const SOLE_CLIENT_SLACK: u64 = 4;
@@ -36,7 +36,7 @@ pub enum Queue {
 #[derive(Debug, Default)]
 pub(super) struct Congestion {
     last_session: AtomicU64,
-    shared_until_us: AtomicU64,
+    change_of_client: Recent<SHARED_FOR_US>,
     /// Wakes the task that waits for a [`Queue`] to shrink, indexed by that queue.
     progress: [Notify; 2],
 }
@@ -48,28 +48,25 @@ impl Congestion {
     }
 
     fn note_client(&self, session: SessionId, now_us: u64) {
-        // The period is renewed only after half of it has passed, so that threads mostly just read the cache
-        // line. The default id stands for a client without a session.
-        if self.shared_until_us.load(Relaxed) < now_us + SHARED_FOR_US / 2
-            && (session == SessionId::default() || self.last_session.swap(session.0, Relaxed) != session.0)
-        {
-            self.shared_until_us.store(now_us + SHARED_FOR_US, Relaxed);
-        }
+        // The default id stands for a client without a session.
+        self.change_of_client.note_if(now_us, || {
+            session == SessionId::default() || self.last_session.swap(session.0, Relaxed) != session.0
+        });
     }
 
     fn is_shared(&self, now_us: u64) -> bool {
-        now_us < self.shared_until_us.load(Relaxed)
+        self.change_of_client.is_recent(now_us)
     }
 }
 
 impl Grid {
-    /// Records a client's request with so many operations. Clients without a session cannot be told apart, and
-    /// always count as several.
-    pub fn note_request(&self, session: SessionId, operations: usize) {
+    /// Records a client's request. Clients without a session cannot be told apart, and always count as
+    /// several.
+    pub fn note_request(&self, session: SessionId, priority: Priority) {
         let shared = &self.inner.shared;
         let now_us = self.mono_us();
         shared.congestion.note_client(session, now_us);
-        shared.live_requests.note(operations, now_us);
+        shared.pacer.note_request(priority, now_us);
     }
 
     /// Whether several clients have been active lately.

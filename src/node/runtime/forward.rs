@@ -66,6 +66,7 @@ struct Packed {
     left_us: Option<u64>,
     precedence: Precedence,
     ranks: Vec<BatchRank>,
+    is_bulk: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -203,7 +204,17 @@ async fn carry_out(grid: Grid, forwarded: Forwarded) -> Result<Vec<Result<Outcom
 impl Packed {
     fn pack(partition: PartitionId, request: Request, now_us: u64) -> Self {
         let Request {
-            id, acknowledged_below, fingerprint, map, key, op, deadline_us, precedence, ranks, ..
+            id,
+            acknowledged_below,
+            fingerprint,
+            map,
+            key,
+            op,
+            deadline_us,
+            precedence,
+            ranks,
+            is_bulk,
+            ..
         } = request;
         let op = match op {
             Op::Put { value, mode, want_old, ttl } => {
@@ -219,7 +230,19 @@ impl Packed {
         };
 
         let left_us = deadline_us.map(|deadline_us| deadline_us.saturating_sub(now_us));
-        Packed { partition, id, acknowledged_below, fingerprint, map, key, op, left_us, precedence, ranks }
+        Packed {
+            partition,
+            id,
+            acknowledged_below,
+            fingerprint,
+            map,
+            key,
+            op,
+            left_us,
+            precedence,
+            ranks,
+            is_bulk,
+        }
     }
 
     fn bytes(&self) -> usize {
@@ -246,6 +269,7 @@ impl Packed {
             left_us,
             precedence,
             ranks,
+            is_bulk,
         } = self;
         let op = match op {
             PackedOp::Put { value: Raw(value), mode, want_old, ttl } => {
@@ -275,6 +299,7 @@ impl Packed {
                 deadline_us,
                 precedence,
                 ranks,
+                is_bulk,
             },
         ))
     }

@@ -43,6 +43,7 @@ mod proposals;
 mod purge;
 mod read;
 mod reasons;
+mod recent;
 mod reference;
 mod replies;
 mod retry_budget;
@@ -64,6 +65,7 @@ mod upkeep;
 mod users;
 mod workers;
 
+pub use background::{Pacer, Priority};
 pub use clock::Clock;
 pub use congestion::Queue;
 pub use connection::Connection;

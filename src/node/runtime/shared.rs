@@ -34,7 +34,7 @@ use tokio::{
 
 use super::{
     alarm::Alarm,
-    background::LiveRequests,
+    background::Pacer,
     clock::Clock,
     comparison::Shadows,
     congestion::Congestion,
@@ -101,7 +101,7 @@ pub(super) struct Shared {
     pub(super) budget: Budget,
     pub(super) connections: Connections,
     pub(super) congestion: Congestion,
-    pub(super) live_requests: LiveRequests,
+    pub(super) pacer: Pacer,
     /// Tries new revisions of models on live writes, without serving their scores.
     pub(super) shadows: Shadows,
     pub(super) subscribers: Subscribers,

@@ -36,6 +36,7 @@ use tokio::{
 
 use super::{
     alarm::Alarm,
+    background::Pacer,
     blobs,
     clock::Clock,
     comparison::Shadows,
@@ -281,6 +282,7 @@ async fn start_workers(
     let memory_limit = options.memory_limit.bytes();
     tracing::info!(bytes = memory_limit, "the memory limit of this node");
     let score_threads = options.score_threads.unwrap_or_else(|| cores().saturating_sub(1));
+    tracing::info!(workers, score_threads, "the threads of this node");
     // Models run on the workers, on the score pool, on as many inference threads, and on one loader thread.
     options.engine.limits =
         model_limits(options.engine.limits, memory_limit, workers + 2 * score_threads + 1);
@@ -305,17 +307,18 @@ async fn start_workers(
     let (forwards, waiting) = mpsc::unbounded_channel();
     let budget = Budget::new(memory_limit, options.receive_bytes);
     let (processors, unfinished) = Processors::start(cores() / 2, budget.clone())?;
+    let clock = Clock::start_on_beat();
     let shared = Arc::new(Shared {
         me: started.node,
         cluster: first.cluster,
         net,
-        clock: Clock::start_on_beat(),
+        clock,
         time: ClusterTime::unknown(),
         runtime: Handle::current(),
         worker_threads: handles(&worker_threads),
         connections: Connections::default(),
         congestion: Default::default(),
-        live_requests: Default::default(),
+        pacer: Pacer::new(clock),
         shadows: Shadows::start()?,
         subscribers: Subscribers::new(started.incarnation, budget.ceiling(MemoryOwner::Events)),
         budget,

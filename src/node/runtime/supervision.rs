@@ -37,6 +37,8 @@ use super::{cluster_events::cluster_events, memory::MemoryWatch, shared::Shared,
 
 /// The delay before a new control leader retries the confirmation of its leadership.
 const CONFIRM_PAUSE: Duration = Duration::from_millis(50);
+/// The shortest gap between two heartbeats that is logged. It is five times their interval.
+const NOTICEABLE_STALL: Duration = Duration::from_millis(250);
 
 /// The state of the supervision task.
 pub(super) struct Supervision {
@@ -264,13 +266,15 @@ impl Supervision {
         self.perform_all();
     }
 
-    /// Warns if this node has stalled for longer than the failure timeout. Other nodes see only silence, and
-    /// cannot log the cause.
+    /// Logs that this node has stalled, with a warning if that took longer than the failure timeout. Other nodes
+    /// see only silence, and the requests that waited in its sockets do not know their delay.
     fn warn_if_stalled(&mut self, now_us: u64) {
         let since_us = self.last_beacon_us.replace(now_us).unwrap_or(now_us);
         let silent = Duration::from_micros(now_us.saturating_sub(since_us));
         if silent >= self.failure_timeout {
             tracing::warn!("this node stalled for {silent:.1?}: it was paused, or is starved of CPU time");
+        } else if silent >= NOTICEABLE_STALL {
+            tracing::info!("this node stalled for {silent:.1?}, which has delayed its requests");
         }
     }
 

@@ -54,6 +54,7 @@ fn request(map: MapId, key: i64, op: Op) -> Request {
         deadline_us: None,
         precedence: Default::default(),
         ranks: Vec::new(),
+        is_bulk: false,
     }
 }
 

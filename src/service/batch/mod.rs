@@ -158,6 +158,8 @@ impl BatchBuilder {
             batch.refused.push_back(Refused { after: batch.operations.len(), key: None, error });
         }
 
+        batch.bulk.set_len(batch.operations.len());
+
         // Only the events of a map with rolling features have an order in which they must be written.
         if batch.load.plan().order().is_some() {
             batch.load.queue(batch.operations.iter().map(|put| (&put.key, put.verb.row())));

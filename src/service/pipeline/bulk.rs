@@ -15,9 +15,9 @@ use std::{
 };
 
 use embergrid_base::load::{Attempt, Load, assign_ranks, date_batch};
-use embergrid_client::wire::v1::op::Verb;
+use embergrid_client::wire::{is_bulk_call, v1::op::Verb};
 use embergrid_core::partition::MapView;
-use embergrid_node::runtime::RetryBudget;
+use embergrid_node::runtime::{Priority, RetryBudget};
 use embergrid_types::{BatchRank, CallError, Class, Error, Key, PartitionId, Result, SessionId};
 use tokio::{task::yield_now, time::sleep};
 
@@ -84,6 +84,10 @@ pub(crate) struct Bulk {
     /// The retry budget, shared by all windows from a failure until a retry succeeds. So a partition that is
     /// down delays the request only once.
     retries: Option<RetryBudget>,
+    /// The priority of the whole request, which all its windows have.
+    priority: Priority,
+    /// The time at which the request arrived. The durations of all its operations count from then.
+    arrived_us: u64,
 }
 
 impl Bulk {
@@ -92,7 +96,13 @@ impl Bulk {
 
     /// Prepares to execute operations for `caller`, whose grants are checked for each of them.
     pub(crate) fn new(service: Service, caller: Caller, map: Arc<MapView>) -> Self {
-        Bulk { service, caller, map, retries: None }
+        let arrived_us = service.grid.mono_us();
+        Bulk { arrived_us, service, caller, map, retries: None, priority: Priority::Live }
+    }
+
+    /// Records the number of operations in the whole request, once they are all decoded.
+    pub(crate) fn set_len(&mut self, operations: usize) {
+        self.priority = if is_bulk_call(operations) { Priority::Background } else { Priority::Live };
     }
 
     /// Executes the puts that are queued in a load, in its order. Returns the result of each at its index.
@@ -179,9 +189,23 @@ impl Bulk {
         throttle.admit(grid, &self.map, self.caller.tenant(), writes).await
     }
 
+    /// Lets other requests run before the next window. If the request is background work, each window is one
+    /// of its slices.
+    async fn give_way(&self) {
+        let pacer = self.service.grid.pacer();
+        if self.priority == Priority::Background
+            && pacer.has_live_requests()
+            && let Some(pause) = pacer.offer_core()
+        {
+            sleep(pause).await;
+        } else {
+            yield_now().await;
+        }
+    }
+
     /// Executes one window, with retries. Returns a result for each of its operations.
     async fn execute(&mut self, window: &[BulkOperation]) -> Vec<Result<Done>> {
-        yield_now().await;
+        self.give_way().await;
         let Service { grid, window_queues, .. } = &self.service;
         let is_slow = are_scored(window) && self.max_writes() < Self::WINDOW;
         // The permit limits the windows in flight for a slow model.
@@ -194,7 +218,7 @@ impl Bulk {
             .map(|op| SingleAnswer::new(&self.map, &op.key, &op.verb, op.keyed.is_some()))
             .collect();
         let mut pipeline = Pipeline::open(&self.service, SessionId::default(), &self.caller, answers);
-        submit(&mut pipeline, &self.map, window);
+        self.submit(&mut pipeline, window);
         // The throttle must see this window in the queues before it admits the next batch.
         drop(permit);
         let mut failure = with_permit(window_permit, await_answers(&mut pipeline)).await;
@@ -203,7 +227,8 @@ impl Bulk {
         let mut tried = window.len();
         while let Some(refused) = reopen_overloaded(&mut pipeline.answers, window, tried) {
             tried = refused;
-            failure = attempt(&mut pipeline, &self.map, window).await;
+            self.submit(&mut pipeline, window);
+            failure = await_answers(&mut pipeline).await;
         }
 
         // Retry the transient failures until the budget is used up.
@@ -214,7 +239,8 @@ impl Bulk {
             let Ok(pause) = retries.next_pause(error, now_us, fastrand::u64(..)) else { break };
             sleep(pause).await;
             pipeline.refresh();
-            failure = attempt(&mut pipeline, &self.map, window).await;
+            self.submit(&mut pipeline, window);
+            failure = await_answers(&mut pipeline).await;
             if failure.is_none() {
                 self.retries = None;
             }
@@ -225,6 +251,34 @@ impl Bulk {
             .drain(..)
             .map(|answer| conclude(answer).map_err(|error| grid.note_lost_majority(error)))
             .collect()
+    }
+
+    /// Submits the operations that have no final answer.
+    fn submit(&self, pipeline: &mut Pipeline<Vec<SingleAnswer<'_>>>, window: &[BulkOperation]) {
+        let mut batch = pipeline.begin_since(self.arrived_us, self.priority);
+        for (tag, BulkOperation { key, verb, keyed }) in (0..).zip(window) {
+            let result = &mut batch.pipeline.answers[tag as usize].result;
+            if matches!(result, None | Some(Err(Failure::Transient(_)))) {
+                // The earlier failure says that a retry is safe, which is no longer true if this attempt stays
+                // unanswered.
+                *result = None;
+
+                let operation = Operation {
+                    tag,
+                    number: 0,
+                    keyed: keyed.as_ref(),
+                    map: self.map.map.id,
+                    key: key.clone(),
+                    deadline_ms: 0,
+                    verb: verb.clone(),
+                    trace: batch.pipeline.request_trace,
+                    has_final_key: false,
+                    encoded: None,
+                };
+                batch.push_repacked(operation, &self.map);
+            }
+        }
+        batch.submit();
     }
 }
 
@@ -261,44 +315,6 @@ fn are_scored(operations: &[BulkOperation]) -> bool {
 fn window_len(operations: &[BulkOperation], max: usize) -> usize {
     let mut keys = HashSet::with_capacity(max);
     operations.iter().take(max).take_while(|op| keys.insert(op.key.packed())).count()
-}
-
-/// Executes the operations that have no final answer. Returns the error of one that may be retried.
-async fn attempt(
-    pipeline: &mut Pipeline<Vec<SingleAnswer<'_>>>,
-    map: &MapView,
-    window: &[BulkOperation],
-) -> Option<Error> {
-    submit(pipeline, map, window);
-    await_answers(pipeline).await
-}
-
-/// Submits the operations that have no final answer.
-fn submit(pipeline: &mut Pipeline<Vec<SingleAnswer<'_>>>, map: &MapView, window: &[BulkOperation]) {
-    let mut batch = pipeline.begin(window.len());
-    for (tag, BulkOperation { key, verb, keyed }) in (0..).zip(window) {
-        let result = &mut batch.pipeline.answers[tag as usize].result;
-        if matches!(result, None | Some(Err(Failure::Transient(_)))) {
-            // The earlier failure says that a retry is safe, which is no longer true if this attempt stays
-            // unanswered.
-            *result = None;
-
-            let operation = Operation {
-                tag,
-                number: 0,
-                keyed: keyed.as_ref(),
-                map: map.map.id,
-                key: key.clone(),
-                deadline_ms: 0,
-                verb: verb.clone(),
-                trace: batch.pipeline.request_trace,
-                has_final_key: false,
-                encoded: None,
-            };
-            batch.push_repacked(operation, map);
-        }
-    }
-    batch.submit();
 }
 
 /// Waits for all submitted operations. Returns the error of one that may be retried.

@@ -5,8 +5,11 @@
 
 use std::{
     collections::VecDeque,
+    future::poll_fn,
+    mem,
     sync::Arc,
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
+    time::Duration,
 };
 
 use embergrid_catalog::supervisor::MemoryOwner;
@@ -22,6 +25,7 @@ use embergrid_node::{
 use embergrid_telemetry::{Kind, MapLabel, Outcome, Tally};
 use embergrid_types::{Class, Error, Key, MapId, PartitionId, Result};
 use slab::Slab;
+use tokio::time::timeout;
 
 use super::{
     answer::{Answer, AnswerSink},
@@ -31,6 +35,9 @@ use crate::write_tracing::{WriteInfo, WriteTracer};
 
 /// Copies of shorter rows are not reserved.
 const SHORT_ROW_BYTES: usize = 4 << 10;
+/// The longest wait for the answers to writes whose client has gone. A retry that a later one has displaced never
+/// gets an answer.
+const MAX_ABANDONED_WAIT: Duration = Duration::from_secs(30);
 
 /// Executes operations on partitions that this node leads.
 pub(super) struct LocalExecutor {
@@ -158,7 +165,14 @@ impl LocalExecutor {
                     wants_old: wants_old(&request.op),
                     redact,
                     _copies,
-                    info: WriteInfo { kind, partition, request: request.id, trace, arrived_us: since_us },
+                    info: WriteInfo {
+                        kind,
+                        partition,
+                        request: request.id,
+                        trace,
+                        is_bulk: request.is_bulk,
+                        arrived_us: since_us,
+                    },
                 });
                 self.bytes += bytes;
                 self.requests.push((partition, request));
@@ -259,13 +273,12 @@ impl LocalExecutor {
     /// wakes the task.
     pub(super) fn poll_answers(&mut self, cx: &mut Context<'_>, answers: &mut impl AnswerSink) -> Poll<()> {
         let Some(connection) = &self.connection else { return Poll::Pending };
-        let mut received = std::mem::take(&mut self.received);
-        let polled = connection.poll_replies(cx, &mut received);
-        let now_us = self.grid.mono_us();
-        let newest = self.grid.newest_view();
-        let mut recorder = self.tracer.recorder(now_us);
+        ready!(connection.poll_replies(cx, &mut self.received));
 
-        for Reply { tag: slot, answer: mut outcome, timeline } in received.drain(..) {
+        let newest = self.grid.newest_view();
+        let mut recorder = self.tracer.recorder();
+        let now_us = recorder.now_us();
+        for Reply { tag: slot, answer: mut outcome, timeline } in self.received.drain(..) {
             let Some(write) = self.under_way.try_remove(slot as usize) else { continue };
             self.bytes -= write.bytes;
             if let Ok(outcome) = &mut outcome
@@ -286,9 +299,7 @@ impl LocalExecutor {
             let answer = Answer::Written { outcome, map, has_row: write.has_row };
             answers.push(write.tag, answer);
         }
-
-        self.received = received;
-        polled
+        Poll::Ready(())
     }
 
     /// Adds the counts since the last call to the node's metrics.
@@ -318,5 +329,38 @@ fn label(map: &MapView) -> MapLabel<'_> {
 impl Drop for LocalExecutor {
     fn drop(&mut self) {
         self.flush_metrics();
+
+        // A client that gives up does so on its slowest writes, so these must still reach the slow write log.
+        // Only those that were submitted can be answered.
+        for (_, request) in &self.requests {
+            self.under_way.try_remove(request.reply_to.tag as usize);
+        }
+        if !self.under_way.is_empty()
+            && let Some(connection) = self.connection.take()
+        {
+            let writes = mem::take(&mut self.under_way).into_iter();
+            let writes = Slab::from_iter(writes.map(|(slot, write)| (slot, (write.map, write.info))));
+            let recording = record_abandoned(connection, writes, self.tracer.clone());
+            self.grid.worker_threads()[0].spawn(async { timeout(MAX_ABANDONED_WAIT, recording).await });
+        }
+    }
+}
+
+/// Records the timelines of writes whose client has gone, as their partitions answer them.
+async fn record_abandoned(
+    connection: Connection,
+    mut writes: Slab<(Arc<MapView>, WriteInfo)>,
+    tracer: Arc<WriteTracer>,
+) {
+    let mut replies = Vec::new();
+    while !writes.is_empty() {
+        poll_fn(|cx| connection.poll_replies(cx, &mut replies)).await;
+
+        let mut recorder = tracer.recorder();
+        for Reply { tag, answer, timeline } in replies.drain(..) {
+            if let Some((map, info)) = writes.try_remove(tag as usize) {
+                recorder.add(&map, &info, Outcome::of(&answer), &timeline);
+            }
+        }
     }
 }

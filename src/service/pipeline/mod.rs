@@ -33,7 +33,7 @@ use std::{
 
 use embergrid_client::wire::{TraceParent, v1::op::Verb};
 use embergrid_core::{partition::View, worker::Primaries};
-use embergrid_node::runtime::{Grid, Queue};
+use embergrid_node::runtime::{Grid, Priority, Queue};
 use embergrid_types::{Error, Result, SessionId};
 
 pub use self::single::{Done, WriteOptions};
@@ -86,6 +86,7 @@ pub(super) struct Pipeline<S> {
 #[must_use = "operations are executed when the batch is submitted"]
 pub(super) struct Batch<'a, S> {
     pipeline: &'a mut Pipeline<S>,
+    priority: Priority,
     now_us: u64,
 }
 
@@ -120,16 +121,16 @@ impl<S: AnswerSink> Pipeline<S> {
         self.acknowledged_below = self.acknowledged_below.max(below);
     }
 
-    /// Begins a batch for a request with so many operations.
-    pub(super) fn begin(&mut self, operations: usize) -> Batch<'_, S> {
-        self.begin_since(self.grid.mono_us(), operations)
+    /// Begins a batch for a live request that has just arrived.
+    pub(super) fn begin(&mut self) -> Batch<'_, S> {
+        self.begin_since(self.grid.mono_us(), Priority::Live)
     }
 
-    /// Like [`begin`](Self::begin), for a request that arrived at `arrived_us`. The deadlines and durations of
+    /// Begins a batch for a request that arrived at `arrived_us`. The deadlines and durations of
     /// its operations count from then.
-    pub(super) fn begin_since(&mut self, arrived_us: u64, operations: usize) -> Batch<'_, S> {
-        self.grid.note_request(self.session, operations);
-        Batch { pipeline: self, now_us: arrived_us }
+    pub(super) fn begin_since(&mut self, arrived_us: u64, priority: Priority) -> Batch<'_, S> {
+        self.grid.note_request(self.session, priority);
+        Batch { pipeline: self, priority, now_us: arrived_us }
     }
 
     /// Drives all operations in flight. If there is no new answer, the next one wakes the task.
@@ -270,6 +271,7 @@ impl<S: AnswerSink> Batch<'_, S> {
                     view,
                     session: *session,
                     acknowledged_below: *acknowledged_below,
+                    priority: self.priority,
                     now_us: self.now_us,
                 };
                 local.push(&env, partition, operation, answers);
@@ -277,7 +279,7 @@ impl<S: AnswerSink> Batch<'_, S> {
                     local.read(view, ANSWER_BYTES, answers);
                 }
             }
-            Some(node) => forwarder.push(node, operation, self.now_us),
+            Some(node) => forwarder.push(node, operation, self.priority, self.now_us),
             None => {
                 let error = Primaries::elsewhere(partition, None);
                 local.refuse(operation.tag, (operation.map, operation.kind()), error, answers);

@@ -17,7 +17,7 @@ use embergrid_client::wire::{
 };
 use embergrid_core::partition::{MapView, Op, PutMode, ReplyTo, Request, Ttl, View};
 use embergrid_definitions::expr::Update;
-use embergrid_node::runtime::Grid;
+use embergrid_node::runtime::{Grid, Priority};
 use embergrid_telemetry::Kind;
 use embergrid_types::{
     Error, Key, KeyKind, MapId, Precedence, RequestId, Result, RowVersion, SessionId, Timestamp, WindowKey,
@@ -184,6 +184,7 @@ pub(super) struct BatchEnv<'a> {
     pub(super) session: SessionId,
     /// The client has the answers to all requests with lower numbers.
     pub(super) acknowledged_below: u64,
+    pub(super) priority: Priority,
     pub(super) now_us: u64,
 }
 
@@ -279,6 +280,7 @@ impl<'a> BatchEnv<'a> {
             deadline_us: (deadline_ms > 0).then(|| self.now_us + u64::from(deadline_ms) * 1_000),
             precedence,
             ranks,
+            is_bulk: self.priority == Priority::Background,
         });
         Ok(Checked::Write { map, request })
     }
@@ -312,6 +314,7 @@ pub(crate) fn no_map(grid: &Grid, id: MapId) -> Error {
 }
 
 /// Refuses a key whose type differs from the map's key type.
+#[inline]
 pub(crate) fn check_key(map: &MapView, key: &Key) -> Result<()> {
     let kind = key.payload().kind();
     match map.map.key_kind {
@@ -331,6 +334,7 @@ pub(crate) fn check_key(map: &MapView, key: &Key) -> Result<()> {
     }
 }
 
+#[inline]
 fn check_value(map: &MapView, key: &Key, value: &[u8], mode: PutMode) -> Result<()> {
     match map.map.schema() {
         Some(schema) if matches!(mode, PutMode::History) => {

@@ -152,7 +152,7 @@ async fn attempt(
     operation: Operation<'_>,
     opened: &MapView,
 ) -> std::result::Result<Done, Failure> {
-    let mut batch = pipeline.begin(1);
+    let mut batch = pipeline.begin();
     batch.push_repacked(operation, opened);
     batch.submit();
 

@@ -196,7 +196,7 @@ pub(super) async fn in_slices<T: Send + 'static>(
             if work(&mut state, SCAN_SLICE_STEPS)? {
                 break;
             }
-            grid.give_way();
+            grid.pacer().give_way();
         }
         Ok(state)
     })

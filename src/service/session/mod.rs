@@ -24,7 +24,7 @@ use embergrid_catalog::{Action, supervisor::MemoryOwner};
 use embergrid_client::wire::{ClientFrame, MAX_OUTSTANDING, ServerFrame, v1};
 use embergrid_node::{
     budget::{Budget, Disconnect, Reservation, Tenant},
-    runtime::{Grid, Queue},
+    runtime::{Grid, Priority, Queue},
 };
 use embergrid_types::{Error, Result, SessionId};
 use futures_util::{Stream, TryStreamExt, stream::BoxStream};
@@ -49,9 +49,6 @@ use crate::{
 const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
 /// The fixed work of an operation, in addition to the bytes of its update text.
 const OPERATION_WORK: u64 = 4;
-/// A frame with so many operations is part of a bulk load. The concurrent callers of an application seldom fill
-/// one.
-const BULK_LOAD_LEN: usize = 256;
 /// The approximate memory of an operation in flight, excluding its key and value.
 const OPERATION_BYTES: usize = 256;
 /// Operations in flight do not count against the memory budget while their total is at most this.
@@ -140,6 +137,7 @@ impl Service {
             slices: SessionSlices::new(),
             throttle: self.throttle.clone(),
             frame_len: 0,
+            priority: Priority::Live,
             awaited_permit: None,
             busy_poll: BusyPoll::new(limits.busy_poll_us.into()),
             has_said_goodbye: false,
@@ -171,6 +169,8 @@ pub struct Session {
     throttle: Arc<Throttle>,
     /// The number of operations in the last frame, up to [`MAX_COUNTED_LEN`].
     frame_len: usize,
+    /// The priority of that frame.
+    priority: Priority,
     /// Set while the session is throttled.
     awaited_permit: Option<AwaitedPermit>,
     busy_poll: BusyPoll,
@@ -197,7 +197,7 @@ impl Stream for Session {
 
         loop {
             if this.has_operations() || this.statements.has_queued() {
-                ready!(this.slices.poll_slice(cx, || this.grid.offer_core()));
+                ready!(this.slices.poll_slice(cx, || this.grid.pacer().offer_core()));
             }
 
             // If the session is already throttled, `execute` polls the permit, which will wake this task. A
@@ -307,13 +307,11 @@ impl Session {
 
         let elements = frame.ops.elements();
         self.frame_len = elements.count_up_to(MAX_COUNTED_LEN);
+        self.priority = if frame.bulk { Priority::Background } else { Priority::Live };
 
         // A bulk load gives way to the live requests of other clients. This client's own come in the same
         // stream, so shorter slices would only delay them.
-        let gives_way = self.frame_len == MAX_COUNTED_LEN
-            && self.grid.is_shared()
-            && self.grid.has_live_requests()
-            && elements.count_up_to(BULK_LOAD_LEN) == BULK_LOAD_LEN;
+        let gives_way = frame.bulk && self.grid.is_shared() && self.grid.pacer().has_live_requests();
         self.slices.set_gives_way(gives_way);
 
         let batch_len = (self.slices.batch_work(self.grid.slack()) / OPERATION_WORK) as usize;
@@ -366,7 +364,7 @@ impl Session {
 
         self.pipeline.refresh();
         let cluster = self.grid.cluster();
-        let mut batch = self.pipeline.begin_since(self.frame_us, self.frame_len);
+        let mut batch = self.pipeline.begin_since(self.frame_us, self.priority);
         while work < max_work
             && batch.has_capacity()
             && let Some(element) = self.ops.pop()

@@ -45,10 +45,12 @@ pub(crate) struct SpanQueue {
 }
 
 impl SpanQueue {
-    /// Queues spans, or drops them if the queue is full.
-    pub(super) fn push(&self, spans: Vec<Span>) {
-        if let Err(refused) = self.sender.try_send(spans) {
-            self.dropped.add(refused.into_inner().len() as u64);
+    /// Queues the `count` spans that `build` returns. If the queue is full, they count as dropped, and are not
+    /// built.
+    pub(super) fn push(&self, count: usize, build: impl FnOnce() -> Vec<Span>) {
+        match self.sender.try_reserve() {
+            Ok(place) => place.send(build()),
+            Err(_) => self.dropped.add(count as u64),
         }
     }
 }
@@ -71,7 +73,7 @@ impl Exporter {
     pub(crate) fn new(grid: &Grid, options: TraceExport) -> Result<(Exporter, SpanQueue)> {
         let mut http = Http::new(options.ca.as_deref(), None)?;
         for (name, value) in &options.headers {
-            http.set_header(name, value).map_err(|error| error.within("the export of traces"))?;
+            http.set_header(name, value)?;
         }
         http.set_header("content-type", "application/x-protobuf")?;
 
@@ -115,7 +117,11 @@ impl Exporter {
             if let Err(error) = &result
                 && !was_failing
             {
-                tracing::warn!(%error, "failed to export spans; the collector must accept OTLP over HTTP");
+                tracing::warn!(
+                    %error,
+                    "failed to export spans; check that the collector is running, and that the endpoint is its \
+                     port for OTLP over HTTP (usually 4318)"
+                );
             }
             was_failing = result.is_err();
 

@@ -5,8 +5,7 @@
 //! passes it to a [`Recorder`] when it answers the client.
 //!
 //! The writes of one frame usually pass all stages in the same ticks, and so have equal timelines. The
-//! recorder merges such neighbours into one [`WriteGroup`]. So a write costs only a comparison, and a delayed
-//! batch does not displace everything else from the slow write log.
+//! recorder merges such neighbours into one [`WriteGroup`]. So most writes cost only a comparison.
 
 mod export;
 mod otlp;
@@ -43,6 +42,7 @@ pub(crate) struct WriteInfo {
     pub(crate) partition: PartitionId,
     pub(crate) request: Option<RequestId>,
     pub(crate) trace: Option<TraceParent>,
+    pub(crate) is_bulk: bool,
     pub(crate) arrived_us: u64,
 }
 
@@ -85,9 +85,9 @@ impl WriteTracer {
         }
     }
 
-    /// A recorder for the writes that are answered at `now_us`.
-    pub(crate) fn recorder(&self, now_us: u64) -> Recorder<'_> {
-        Recorder { tracer: self, now_us, group: None }
+    /// A recorder for the writes that are answered now.
+    pub(crate) fn recorder(&self) -> Recorder<'_> {
+        Recorder { tracer: self, now_us: self.clock.mono_us(), group: None }
     }
 
     fn record(&self, group: &WriteGroup) {
@@ -99,7 +99,8 @@ impl WriteTracer {
         if let Some(parent) = group.first.trace
             && let Some(queue) = self.queue_for(parent)
         {
-            queue.push(spans::of_writes(group, parent, self.clock.start_unix_us()));
+            let count = 1 + group.stages().count();
+            queue.push(count, || spans::of_writes(group, parent, self.clock.start_unix_us()));
         }
     }
 
@@ -119,6 +120,11 @@ pub(crate) struct Recorder<'a> {
 }
 
 impl Recorder<'_> {
+    /// The time at which its writes are answered, on the monotonic clock.
+    pub(crate) fn now_us(&self) -> u64 {
+        self.now_us
+    }
+
     /// Adds an answered write.
     #[inline]
     pub(crate) fn add(

@@ -3,6 +3,9 @@
 //! Each node keeps its newest slow writes in memory. Like a slow query, a slow write is also a warning in the
 //! node's log, but at most once in ten seconds, because one stall can delay thousands of writes.
 //! Neither has keys or values.
+//!
+//! Most writes of a load are slow, because they wait for each other. So bulk writes get only one entry in ten
+//! seconds, and cannot displace the entries or the warnings of live writes.
 
 use std::{
     collections::VecDeque,
@@ -45,8 +48,10 @@ pub(super) struct SlowLog {
     /// Newest first, each with the time of its reply on the monotonic clock. The fields that say when and
     /// where it happened are filled in when it is listed.
     entries: Mutex<VecDeque<(u64, SlowWrite)>>,
-    /// The earliest time of the next warning.
-    next_warning_us: AtomicU64,
+    /// The earliest time of the next warning about a live write.
+    next_live_warning_us: AtomicU64,
+    /// The earliest time of the next warning about a bulk write.
+    next_bulk_warning_us: AtomicU64,
 }
 
 impl SlowLog {
@@ -55,7 +60,8 @@ impl SlowLog {
             threshold_us: u64::from(threshold_ms) * 1_000,
             total: metrics.slow_writes(),
             entries: Mutex::default(),
-            next_warning_us: AtomicU64::new(0),
+            next_live_warning_us: AtomicU64::new(0),
+            next_bulk_warning_us: AtomicU64::new(0),
         }
     }
 
@@ -65,9 +71,16 @@ impl SlowLog {
         }
         self.total.add(group.count.into());
 
+        let is_bulk = group.first.is_bulk;
+        let next_warning_us = if is_bulk { &self.next_bulk_warning_us } else { &self.next_live_warning_us };
+        let is_warning_due = group.answered_us >= next_warning_us.load(Relaxed);
+        if is_bulk && !is_warning_due {
+            return;
+        }
+
         let write = describe(group);
-        if group.answered_us >= self.next_warning_us.load(Relaxed) {
-            self.next_warning_us.store(group.answered_us + WARNING_INTERVAL_US, Relaxed);
+        if is_warning_due {
+            next_warning_us.store(group.answered_us + WARNING_INTERVAL_US, Relaxed);
             warn(&write);
         }
 

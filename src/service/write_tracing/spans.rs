@@ -93,7 +93,7 @@ impl ForwardSpans {
             }
 
             if let Some(queue) = tracer.queue_for(parent) {
-                queue.push(vec![forward]);
+                queue.push(1, || vec![forward]);
             }
         }
     }

@@ -149,6 +149,7 @@ impl Histories {
         let request = Request {
             precedence: Default::default(),
             ranks: Vec::new(),
+            is_bulk: false,
             reply_to: ReplyTo::default(),
             id: Some(id),
             acknowledged_below: 0,

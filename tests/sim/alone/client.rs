@@ -69,6 +69,7 @@ impl Client {
             deadline_us: dice.percent(10).then(|| now_us + dice.between(500, 20_000)),
             precedence: Default::default(),
             ranks: Vec::new(),
+            is_bulk: false,
         };
         self.next += 1;
         self.outstanding.insert(number, request.clone());

@@ -97,6 +97,7 @@ impl Sent {
             deadline_us: None,
             precedence: Default::default(),
             ranks: self.draft.ranks.clone(),
+            is_bulk: false,
         })
     }
 }

@@ -182,11 +182,22 @@ pub struct ScoreTask {
     pub key: Key,
     /// The packed row.
     pub row: Bytes,
-    /// Whether a write waits for it. Otherwise the row is stored already.
-    pub is_awaited: bool,
+    /// The write that waits for it, if any.
+    pub waiter: ScoreWaiter,
     /// Whether it is the first request for a live write: no dry run, history or retry. Drift monitoring
     /// counts these.
     pub is_live: bool,
+}
+
+/// The kind of write that waits for a score. Each kind has its own queue for a model.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ScoreWaiter {
+    /// A client's write whose latency matters.
+    LiveWrite,
+    /// A write of a load, a source or a job.
+    BulkWrite,
+    /// The row is stored already.
+    Nobody,
 }
 
 /// A request for the reasons of one stored row.

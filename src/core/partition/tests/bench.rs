@@ -321,6 +321,7 @@ pub(crate) fn op(tag: u64, map: MapId, key: &str, op: Op) -> Request {
         deadline_us: None,
         precedence: Default::default(),
         ranks: Vec::new(),
+        is_bulk: false,
     }
 }
 

@@ -31,7 +31,7 @@ use crate::{
     partition::{
         commit::log_writer::{LogWriter, NewEntry},
         draft::Draft,
-        messages::effect::{Effect, ScoreTask},
+        messages::effect::{Effect, ScoreTask, ScoreWaiter},
         replica::entry::Change,
         scores::{
             kept::is_settled,
@@ -137,7 +137,7 @@ impl Rescoring<'_> {
                 map: map.candidate_view_of(binding).unwrap_or(map).clone(),
                 key: key.clone(),
                 row: value.share(),
-                is_awaited: false,
+                waiter: ScoreWaiter::Nobody,
                 // Monitoring samples live requests. For a `sync` binding, the write itself has made the live
                 // one.
                 is_live: binding.mode == Mode::Async && self.log.maintenance.rescoring.is_live(row),

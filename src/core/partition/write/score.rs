@@ -27,7 +27,7 @@ use crate::{
     binding::Scores,
     partition::{
         draft::Draft,
-        messages::effect::{Effect, ScoreTask},
+        messages::effect::{Effect, ScoreTask, ScoreWaiter},
         request::OpId,
         scores::{
             canary::{Assignment, ServedBy},
@@ -37,7 +37,7 @@ use crate::{
 };
 
 impl WritePath<'_> {
-    /// Requests the next stage of the scores that a write needs. The write returns here after each stage, and
+    /// Requests the next stage of the scores that a write needs. The write returns here for each stage, and
     /// goes on to `Order` when none is left or the time is up.
     pub(super) fn score(&mut self, op: &Operation, mut write: Box<Write>, effects: &mut Vec<Effect>) -> Next {
         // The set is empty on the first visit, and again after a change of the models has reset it.
@@ -71,7 +71,7 @@ impl WritePath<'_> {
                 map: map.clone(),
                 key: op.request.key.clone(),
                 row: row.clone(),
-                is_awaited: true,
+                waiter: if op.request.is_bulk { ScoreWaiter::BulkWrite } else { ScoreWaiter::LiveWrite },
                 is_live: op.policy.is_sampled && !is_fallback,
             }));
             ticket

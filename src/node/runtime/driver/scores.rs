@@ -2,7 +2,8 @@
 //!
 //! Requests wait in a queue for each binding, which ties a model to a map, and leave it in short batches, a
 //! few at a time. So bindings share the score pool fairly, and a request that is cancelled while it waits
-//! does not run.
+//! does not run. Bulk writes have queues of their own, so that a live write does not wait for the scores of a
+//! whole load.
 //!
 //! A batch that is expected to be cheap runs inline, on the worker's thread. Any other goes to the score
 //! pool, and its results come back to the worker as a message.
@@ -12,7 +13,7 @@ use std::sync::Arc;
 use embergrid_base::row::RowRef;
 use embergrid_core::{
     binding::{Compiled, Scores},
-    partition::{PrefetchStep, ScoreTask},
+    partition::{PrefetchStep, ScoreTask, ScoreWaiter},
     store::PREFETCH_BATCH,
     worker::{Input, Worker},
 };
@@ -37,11 +38,10 @@ const IN_FLIGHT_US: u64 = 2 * BATCH_US;
 /// cache when their scores arrive, and need no prefetch.
 const CACHED_ROWS: usize = 128;
 
-/// The requests of one binding: either those that writes wait for, or those for stored rows.
+/// The requests of one binding that have the same kind of waiter.
 pub(super) struct ScoreQueue {
     binding: Arc<Compiled>,
-    /// Whether writes wait for these scores.
-    is_awaited: bool,
+    waiter: ScoreWaiter,
     model: Arc<Loaded>,
     requests: RequestQueue<Request>,
     /// The expected duration of its batches on the pool.
@@ -58,7 +58,7 @@ struct Request {
 #[derive(Debug)]
 pub(in crate::runtime) struct Finished {
     binding: Arc<Compiled>,
-    is_awaited: bool,
+    waiter: ScoreWaiter,
     expected_us: u64,
     scores: Vec<(Tag, Result<Scores>)>,
 }
@@ -72,19 +72,19 @@ impl Request {
 impl ScoreQueue {
     fn new(shared: &Shared, task: &ScoreTask) -> Result<Self> {
         let binding = task.binding.clone();
-        let is_awaited = task.is_awaited;
+        let waiter = task.waiter;
         let model = shared.models.require(&binding.model.load_key)?;
         Ok(ScoreQueue {
             binding,
-            is_awaited,
+            waiter,
             model,
-            requests: RequestQueue::new(is_awaited),
+            requests: RequestQueue::new(waiter != ScoreWaiter::Nobody),
             in_flight_us: 0,
         })
     }
 
-    fn is_for(&self, binding: &Arc<Compiled>, is_awaited: bool) -> bool {
-        Arc::ptr_eq(&self.binding, binding) && self.is_awaited == is_awaited
+    fn is_for(&self, binding: &Arc<Compiled>, waiter: ScoreWaiter) -> bool {
+        Arc::ptr_eq(&self.binding, binding) && self.waiter == waiter
     }
 
     /// The number of rows of a full batch. A model that preprocesses texts or images gets one row at a time.
@@ -105,7 +105,7 @@ impl ScoreQueue {
 impl Driver {
     /// Queues a request for the batches at the end of the tick, or later ones.
     pub(super) fn queue_score(&mut self, shared: &Shared, now: Now, partition: PartitionId, task: ScoreTask) {
-        let found = self.score_queues.iter().position(|queue| queue.is_for(&task.binding, task.is_awaited));
+        let found = self.score_queues.iter().position(|queue| queue.is_for(&task.binding, task.waiter));
         let at = found.unwrap_or(self.score_queues.len());
         if found.is_none() {
             match ScoreQueue::new(shared, &task) {
@@ -131,7 +131,7 @@ impl Driver {
     /// The expected cost of the queued requests that writes wait for. Throttling writes would not shorten the
     /// other queues.
     pub(super) fn queued_scores_us(&self) -> u64 {
-        let awaited = self.score_queues.iter().filter(|queue| queue.is_awaited);
+        let awaited = self.score_queues.iter().filter(|queue| queue.waiter != ScoreWaiter::Nobody);
         awaited.map(|queue| queue.model.cost_us(queue.requests.len())).sum()
     }
 
@@ -196,23 +196,26 @@ impl Driver {
         let number = self.number;
         let node = shared.clone();
         let binding = queue.binding.clone();
-        let is_awaited = queue.is_awaited;
+        let waiter = queue.waiter;
         let run = move || {
             node.congestion.note_progress();
             if let Some(scores) = node.guard(|| node.run_batch(batch, since_us)) {
                 node.post_to(
                     number,
-                    Message::Scored(Box::new(Finished { binding, is_awaited, expected_us, scores })),
+                    Message::Scored(Box::new(Finished { binding, waiter, expected_us, scores })),
                 );
             }
         };
-        if is_awaited { shared.pool.run_counted(expected_us, run) } else { shared.pool.run_later(run) }
+        match waiter {
+            ScoreWaiter::LiveWrite | ScoreWaiter::BulkWrite => shared.pool.run_counted(expected_us, run),
+            ScoreWaiter::Nobody => shared.pool.run_later(run),
+        }
     }
 
     /// Handles the results of a batch that has run on the pool.
     pub(super) fn finish_batch(&mut self, shared: &Arc<Shared>, now: Now, batch: Finished) {
         if let Some(queue) =
-            self.score_queues.iter_mut().find(|queue| queue.is_for(&batch.binding, batch.is_awaited))
+            self.score_queues.iter_mut().find(|queue| queue.is_for(&batch.binding, batch.waiter))
         {
             queue.in_flight_us -= batch.expected_us;
         }

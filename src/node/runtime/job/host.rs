@@ -85,7 +85,7 @@ impl Host for NodeHost {
     }
 
     fn has_live_requests(&self) -> bool {
-        self.grid.has_live_requests()
+        self.grid.pacer().has_live_requests()
     }
 
     fn rows_per_batch(&self, binding: &Compiled) -> Result<usize> {

@@ -69,9 +69,14 @@ impl Shared {
         let shared = self.clone();
         self.pool.run_later(move || {
             let output = work();
-            shared.give_way();
-            drop(sender.send(output));
+            drop(sender.send((output, shared.pacer.offer_core())));
         });
-        done.await.map_err(|_| Error::shutting_down())
+        let (output, pause) = done.await.map_err(|_| Error::shutting_down())?;
+
+        // The pause must not occupy a thread of the pool, which live writes may need.
+        if let Some(pause) = pause {
+            tokio::time::sleep(pause).await;
+        }
+        Ok(output)
     }
 }

@@ -62,8 +62,7 @@ pub(super) async fn execute(
 /// Waits until the throttle admits the batch, if it is a bulk write and this node is congested. The wait
 /// counts against the deadlines of its operations.
 async fn admit(grid: &Grid, throttle: &Arc<Throttle>, batch: &mut ForwardedBatch) -> Option<Permit> {
-    // Only the writes of a batch are counted in advance, so one of reads is taken for a live request.
-    grid.note_request(batch.session, batch.writes);
+    grid.note_request(batch.session, batch.priority);
     if batch.writes < MIN_BULK_LEN {
         return None;
     }
@@ -100,6 +99,7 @@ fn push_all(
         view: &view,
         session: batch.session,
         acknowledged_below: batch.acknowledged_below,
+        priority: batch.priority,
         now_us: grid.mono_us().saturating_sub(batch.waited_us),
     };
 

@@ -19,7 +19,7 @@ use embergrid_core::partition::View;
 use embergrid_net::{Call, Net, Raw};
 use embergrid_node::{
     budget::{Reservation, Tenant},
-    runtime::Grid,
+    runtime::{Grid, Priority},
 };
 use embergrid_types::{CatalogVersion, MapId, SchemaId, SessionId};
 use serde::{Deserialize, Serialize};
@@ -50,6 +50,8 @@ struct ForwardedBatch {
     /// writes that the client has sent together, to any node; or the number of its operations in flight, if
     /// those are many (protocol rule 12).
     writes: usize,
+    /// The priority of the client's request, of which the batch may be a small part.
+    priority: Priority,
     /// The catalog version that the sender knows.
     catalog: CatalogVersion,
     /// The age of the batch. Deadlines are relative to its creation.

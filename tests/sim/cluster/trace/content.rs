@@ -45,8 +45,9 @@ impl Trace {
             deadline_us,
             precedence,
             ranks,
+            is_bulk,
         } = request;
-        self.add((reply_to, id, acknowledged_below, map, key.packed(), deadline_us));
+        self.add((reply_to, id, acknowledged_below, map, key.packed(), deadline_us, is_bulk));
         self.add_encoded((fingerprint, precedence, ranks));
         self.add_kind(op);
         match op {

@@ -24,7 +24,7 @@ impl Trace {
             Effect::Explain(partition, ReasonsTask { ticket, map, binding, revision, record }) => {
                 self.add((partition, ticket, map, binding, revision, record.digest(0)));
             }
-            Effect::Score(partition, ScoreTask { ticket, binding, map, key, row, is_awaited, is_live }) => {
+            Effect::Score(partition, ScoreTask { ticket, binding, map, key, row, waiter, is_live }) => {
                 self.add((
                     partition,
                     ticket,
@@ -33,7 +33,7 @@ impl Trace {
                     &binding.model,
                     key.packed(),
                     row,
-                    is_awaited,
+                    *waiter as u8,
                     is_live,
                 ));
                 self.add_view(map);

@@ -319,6 +319,7 @@ impl World {
                 deadline_us: None,
                 precedence,
                 ranks: Vec::new(),
+                is_bulk: false,
             };
             Arrival::Post(Input::Request(partition, Box::new(request)).into())
         })
