@@ -41,6 +41,11 @@ impl<S: Subscriber> Layer<S> for Listener {
 
 impl Warnings {
     pub(super) fn listen() -> Self {
+        // `tracing` caches for each log statement whether anyone listens. While there is only one subscriber, it
+        // asks just the thread that reaches the statement first, which may belong to another test. So every
+        // thread gets a subscriber. This fails if an earlier test has set it.
+        let _ = tracing::subscriber::set_global_default(tracing_subscriber::registry());
+
         let (sender, receiver) = unbounded_channel();
         let guard = tracing::subscriber::set_default(tracing_subscriber::registry().with(Listener(sender)));
         Warnings(receiver, guard)
