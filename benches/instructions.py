@@ -83,14 +83,13 @@ def start_counting(cluster):
     control(cluster, "--zero")
 
 
-@contextlib.contextmanager
-def counted(cluster):
-    """Counts the instructions of a block into the next profile. Yields a function that afterwards returns the seconds of the count."""
+def count(cluster, work, *arguments):
+    """Counts the instructions during a call of `work` into the next profile. Returns the seconds of the count."""
     control(cluster, "--zero")
     start = time.monotonic()
-    yield lambda: end - start
+    work(*arguments)
     control(cluster, "--dump")
-    end = time.monotonic()
+    return time.monotonic() - start
 
 
 def writes(binary, name, profile):
@@ -102,13 +101,11 @@ def writes(binary, name, profile):
         start_counting(cluster)
         dumps = (f"{profile}.{number}" for number in itertools.count(1))
         for file, (batch, rows) in zip(files, FRAMES.items()):
-            with counted(cluster) as seconds:
-                write_payments(cluster, file, rows, batch)
-            with counted(cluster) as idle_seconds:
-                time.sleep(IDLE_SECONDS)
+            seconds = count(cluster, write_payments, cluster, file, rows, batch)
+            idle_seconds = count(cluster, time.sleep, IDLE_SECONDS)
 
             busy, idle = next(dumps), next(dumps)
-            periodic = total(idle) * seconds() / idle_seconds()
+            periodic = total(idle) * seconds / idle_seconds
             yield f"{name}, frames of {batch}", int(total(busy) - periodic) // rows
             if batch == 64:
                 yield f"{name}, in partitions", in_partitions(busy) // rows

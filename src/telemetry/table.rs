@@ -176,7 +176,7 @@ families! {
     sessions(): Gauge = "embergrid_sessions",
         "Client sessions open.";
     throttled_batches(queue): Counter = "embergrid_throttled_batches_total",
-        "Batches of bulk writes that were queued, because the `workers` or the `score_pool` were \
+        "Long batches of writes that were queued, because the `workers` or the `score_pool` were \
          congested.";
     worker_busy(worker): TimeCounter = "embergrid_worker_busy_seconds_total",
         "Time for which the thread of each `worker` was not waiting for work. At a rate near 1 it is saturated, \

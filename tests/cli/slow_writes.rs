@@ -81,7 +81,8 @@ fn a_write_whose_client_has_given_up_is_logged() {
         sockets.push(socket);
     }
 
-    // The clients wait for longer than the threshold, and are gone before the backup answers.
+    // The clients wait for longer than the threshold, and are gone before the backup answers. Longer pauses
+    // have the same result, so the test does not depend on the machine's speed.
     sleep(Duration::from_millis(500));
     drop(sockets);
     sleep(Duration::from_millis(200));

@@ -1,6 +1,6 @@
 //! The writes of many connections share the ticks of a worker, and live ones do not wait behind a load.
 
-use std::{collections::BTreeSet, future::poll_fn, sync::mpsc};
+use std::{future::poll_fn, sync::mpsc};
 
 use embergrid_api::report::slow_writes::WriteStage;
 use embergrid_core::partition::{Op, PutMode, ReplyTo, Request};
@@ -88,7 +88,7 @@ async fn a_live_write_is_scored_before_the_bulk_writes_that_came_earlier() {
             deadline_us: None,
             precedence: Default::default(),
             ranks: Vec::new(),
-            is_bulk: tag != 0 && tag != LAST,
+            is_bulk: tag != LAST,
         };
         requests.push((grid.partition_of(&request.key), Box::new(request)));
     }
@@ -105,6 +105,5 @@ async fn a_live_write_is_scored_before_the_bulk_writes_that_came_earlier() {
     replies.sort_by_key(|reply| {
         reply.timeline.finish(0, 0).find(|(stage, _)| *stage == WriteStage::Score).unwrap().1
     });
-    let first = BTreeSet::from([replies[0].tag, replies[1].tag]);
-    assert_eq!(first, BTreeSet::from([0, LAST]));
+    assert_eq!(replies[0].tag, LAST);
 }

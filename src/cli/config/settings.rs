@@ -70,6 +70,8 @@ impl Settings {
         let mut settings = Settings::compose(config, secret, secret::administrator(&environment)?)?;
         settings.node.previous_secret = secret::read(&environment, secret::PREVIOUS)?;
 
+        // A malformed setting stops the node, like any other. Malformed variables, which a platform may set for
+        // all its programs, only turn the export off.
         let endpoint = settings.telemetry.otlp_endpoint.as_deref();
         if let Some(url) = endpoint {
             otlp::check_url("`telemetry.otlp_endpoint`", url)?;

@@ -84,6 +84,7 @@ pub(super) type Elements = [[u8; 4]];
 impl Distance {
     /// The distance between two vectors; `None` for the cosine distance from a vector of zeros.
     pub(super) fn between(self, a: &Elements, b: &Elements) -> Option<f64> {
+        // One kernel serves both functions. A prefetch of the bytes that it is about to read has no effect.
         self.between_prefetching(a, b, [a, b])
     }
 

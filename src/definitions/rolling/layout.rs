@@ -84,14 +84,7 @@ impl Layout {
 
     /// The longest window plus the lateness, in milliseconds; 0 without features.
     pub fn reach_ms(&self) -> i64 {
-        // Every replica needs this for every event. Windows are positive, so 0 stands for none.
-        let mut longest_ms = 0;
-        for series in &self.series {
-            if let Some(window_ms) = series.windows_ms.last() {
-                longest_ms = longest_ms.max(*window_ms);
-            }
-        }
-        if longest_ms == 0 { 0 } else { longest_ms.saturating_add(self.lateness_ms) }
+        self.series.iter().map(|series| series.reach_ms(self.lateness_ms)).max().unwrap_or(0)
     }
 }
 

@@ -1,7 +1,7 @@
 //! The rule by which background work gives way to live requests.
 //!
-//! *Background work* is work on many rows, where nobody waits for a single one: jobs, scans, snapshots, and the
-//! bulk calls of clients. Every other request is *live*, and its latency matters. The node cannot preempt
+//! *Background work* is work on many rows, where nobody waits for a single one: jobs, scans, snapshots, backups,
+//! and the bulk calls of clients. Every other request is *live*, and its latency matters. The node cannot preempt
 //! running work, and the operating system preempts it only after milliseconds. So:
 //!
 //! - Background work runs in short slices, and offers its core to other threads after each. The slice of a
@@ -18,7 +18,6 @@
 use std::{thread, time::Duration};
 
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 
 use super::{clock::Clock, grid::Grid, recent::Recent};
 
@@ -35,21 +34,15 @@ const TURN_US: u64 = 4_000;
 /// The longest pause, however much work waits for its turn. The deadlines of a load's rows run meanwhile.
 const MAX_PAUSE_US: u64 = 40_000;
 
-/// The role of a client's request in the rule.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Priority {
-    /// Background work gives way to the request.
-    Live,
-    /// The request is a bulk call, or a part of one.
-    Background,
-}
-
 /// Paces the background work of a node.
 #[derive(Debug)]
 pub struct Pacer {
     clock: Clock,
+    /// A live request has arrived, as a reason for short batches.
     request_for_batches: Recent<SHORT_BATCHES_FOR_US>,
+    /// The same event as a reason to pause, which it is for a shorter time.
     request_for_pauses: Recent<PAUSES_FOR_US>,
+    /// Another thread has taken a core that background work has offered.
     taken_core: Recent<PAUSES_FOR_US>,
     /// The time of the last turn that was given out.
     last_turn_us: Mutex<u64>,
@@ -66,12 +59,10 @@ impl Pacer {
         }
     }
 
-    /// Records that a request has arrived.
-    pub(super) fn note_request(&self, priority: Priority, now_us: u64) {
-        if priority == Priority::Live {
-            self.request_for_batches.note(now_us);
-            self.request_for_pauses.note(now_us);
-        }
+    /// Records that a live request has arrived.
+    pub(super) fn note_live_request(&self, now_us: u64) {
+        self.request_for_batches.note(now_us);
+        self.request_for_pauses.note(now_us);
     }
 
     /// Whether a live request has arrived within about the last second.
@@ -91,6 +82,15 @@ impl Pacer {
     pub fn give_way(&self) {
         if let Some(pause) = self.offer_core() {
             thread::sleep(pause);
+        }
+    }
+
+    /// Like [`offer_core`](Self::offer_core), but suspends the task for the pause. Without a pause, the task still
+    /// lets the others of its thread run.
+    pub async fn take_turn(&self) {
+        match self.offer_core() {
+            Some(pause) => tokio::time::sleep(pause).await,
+            None => tokio::task::yield_now().await,
         }
     }
 
@@ -115,6 +115,12 @@ impl Grid {
     pub fn pacer(&self) -> &Pacer {
         &self.inner.shared.pacer
     }
+
+    /// Whether a bulk call has to give way now. It does so only for the live requests of other clients. Those of
+    /// its own client come in the same stream, so shorter slices would only delay them.
+    pub fn must_give_way(&self) -> bool {
+        self.is_shared() && self.pacer().has_live_requests()
+    }
 }
 
 #[cfg(test)]
@@ -128,10 +134,9 @@ mod tests {
     #[test]
     fn work_pauses_only_while_cores_are_scarce_and_live_requests_arrive() {
         let pacer = Pacer::new(Clock::start());
-        pacer.note_request(Priority::Background, 0);
         assert_eq!(pause_us(&pacer, 1_000, 100), None);
 
-        pacer.note_request(Priority::Live, 100_000);
+        pacer.note_live_request(100_000);
         assert_eq!(pause_us(&pacer, 101_000, 1), None);
         assert_eq!(pause_us(&pacer, 102_000, 100), Some(TURN_US));
         assert_eq!(pause_us(&pacer, 110_000, 1), Some(TURN_US));
@@ -141,7 +146,7 @@ mod tests {
     #[test]
     fn concurrent_work_takes_turns_but_waits_for_a_bounded_time() {
         let pacer = Pacer::new(Clock::start());
-        pacer.note_request(Priority::Live, 0);
+        pacer.note_live_request(0);
         for turn in 1..20 {
             assert_eq!(pause_us(&pacer, 1_000, 100), Some((turn * TURN_US).min(MAX_PAUSE_US)));
         }

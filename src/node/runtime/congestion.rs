@@ -1,4 +1,4 @@
-//! Congestion signals, by which the service throttles bulk writes (protocol rule 12).
+//! Congestion signals, by which the service throttles long batches of writes (protocol rule 12).
 //!
 //! A node is *congested* while the mailbox of a worker or the queue of the score pool is so long that further
 //! writes would only wait. Long queues are good for throughput, but delay other clients. So the thresholds
@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use embergrid_types::SessionId;
 use tokio::sync::Notify;
 
-use super::{background::Priority, grid::Grid, recent::Recent, shared::Shared};
+use super::{grid::Grid, recent::Recent, shared::Shared};
 
 /// The factor by which batches and queues may be longer while they delay no other client.
 const SOLE_CLIENT_SLACK: u64 = 4;
@@ -61,12 +61,14 @@ impl Congestion {
 
 impl Grid {
     /// Records a client's request. Clients without a session cannot be told apart, and always count as
-    /// several.
-    pub fn note_request(&self, session: SessionId, priority: Priority) {
+    /// several. `is_bulk` says whether the request is a bulk call, or a part of one.
+    pub fn note_request(&self, session: SessionId, is_bulk: bool) {
         let shared = &self.inner.shared;
         let now_us = self.mono_us();
         shared.congestion.note_client(session, now_us);
-        shared.pacer.note_request(priority, now_us);
+        if !is_bulk {
+            shared.pacer.note_live_request(now_us);
+        }
     }
 
     /// Whether several clients have been active lately.

@@ -65,7 +65,7 @@ mod upkeep;
 mod users;
 mod workers;
 
-pub use background::{Pacer, Priority};
+pub use background::Pacer;
 pub use clock::Clock;
 pub use congestion::Queue;
 pub use connection::Connection;

@@ -152,6 +152,10 @@ impl Grid {
     async fn serve_page(&self, request: &ReadPage) -> Result<(Page, Cursor)> {
         let ReadPage { cut, partition, pass, cursor } = *request;
         if let Some(answer) = cursor.and_then(|cursor| self.inner.open_backups.page(cut, cursor)) {
+            // A block is one slice of background work, which includes its way into the backup's file.
+            if matches!(answer, (Page::Block(_), _)) && self.pacer().has_live_requests() {
+                self.pacer().take_turn().await;
+            }
             return Ok(answer);
         }
 

@@ -10,6 +10,7 @@ pub(super) struct Recent<const PERIOD_US: u64> {
 }
 
 impl<const PERIOD_US: u64> Recent<PERIOD_US> {
+    /// Records that the event happens now.
     pub(super) fn note(&self, now_us: u64) {
         self.note_if(now_us, || true);
     }
@@ -22,6 +23,7 @@ impl<const PERIOD_US: u64> Recent<PERIOD_US> {
         }
     }
 
+    /// Whether the event has happened within the period before `now_us`.
     pub(super) fn is_recent(&self, now_us: u64) -> bool {
         now_us < self.until_us.load(Relaxed)
     }

@@ -241,7 +241,7 @@ impl Supervision {
     /// of the node.
     fn beacon(&mut self) {
         let now = self.shared.clock.now();
-        self.warn_if_stalled(now.mono_us);
+        self.log_if_stalled(now.mono_us);
         let memory = self.memory.measure(&self.shared);
 
         // An operator may have declared this node's wall clock correct.
@@ -268,7 +268,7 @@ impl Supervision {
 
     /// Logs that this node has stalled, with a warning if that took longer than the failure timeout. Other nodes
     /// see only silence, and the requests that waited in its sockets do not know their delay.
-    fn warn_if_stalled(&mut self, now_us: u64) {
+    fn log_if_stalled(&mut self, now_us: u64) {
         let since_us = self.last_beacon_us.replace(now_us).unwrap_or(now_us);
         let silent = Duration::from_micros(now_us.saturating_sub(since_us));
         if silent >= self.failure_timeout {

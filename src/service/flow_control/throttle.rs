@@ -1,8 +1,8 @@
-//! Throttling of bulk writes at a congested node (protocol rule 12).
+//! Throttling of long batches of writes at a congested node (protocol rule 12).
 //!
 //! A client that loads many rows can fill the queues of the workers or of the scoring threads, so that the
-//! writes of other clients miss their deadlines. While such a queue is congested, a batch that counts as a
-//! bulk write ([`Throttle::is_bulk`]) therefore waits in a [`Line`] for a [`Permit`]. Bulk writes then queue
+//! writes of other clients miss their deadlines. While such a queue is congested, a batch that counts as
+//! long ([`Throttle::is_long`]) therefore waits in a [`Line`] for a [`Permit`]. Such batches then queue
 //! in their own connections, where the deadlines for their scores do not run yet, and not in front of the
 //! writes of other clients. A line admits one batch at a time, alternates between users, and bounds every
 //! wait.
@@ -34,14 +34,14 @@ use tokio::{
 };
 
 /// Longer frames and requests count as having this many operations. So those of at least half this length are
-/// always bulk writes.
+/// always long batches.
 pub(crate) const MAX_COUNTED_LEN: usize = 32;
 /// A single write never waits.
-pub(crate) const MIN_BULK_LEN: usize = 2;
+pub(crate) const MIN_THROTTLED_LEN: usize = 2;
 /// The moving average of lengths gives a new length the weight `1 / AVERAGED_LENS`.
 const AVERAGED_LENS: usize = 16;
-/// With this many operations in flight, all further writes of a session count as a bulk write.
-const BULK_IN_FLIGHT: usize = 64;
+/// With this many operations in flight, all further writes of a session count as a long batch.
+const MANY_IN_FLIGHT: usize = 64;
 /// The longest wait at the head of a line. It is bounded because the congestion may come from writes that are
 /// not throttled, and so may never end.
 const MAX_HEAD_WAIT: Duration = Duration::from_millis(100);
@@ -59,10 +59,10 @@ const MAX_FORWARDED: usize = 192;
 /// `None`. Many short frames load a node as much as one long frame, so they count together.
 #[inline]
 pub(crate) fn in_flight_len(in_flight: usize) -> Option<usize> {
-    if in_flight >= BULK_IN_FLIGHT { Some(in_flight) } else { None }
+    if in_flight >= MANY_IN_FLIGHT { Some(in_flight) } else { None }
 }
 
-/// The admission of bulk writes to a node.
+/// The admission of long batches to a node.
 #[derive(Debug)]
 pub(crate) struct Throttle {
     workers: Line,
@@ -90,10 +90,10 @@ pub(crate) type Permit = oneshot::Sender<()>;
 pub(crate) type AwaitedPermit = oneshot::Receiver<Permit>;
 
 impl Throttle {
-    /// Records a frame or request of `len` operations during congestion. It is a bulk write if it is at least
+    /// Records a frame or request of `len` operations during congestion. It counts as long if it is at least
     /// half as long as those before it: a fixed threshold would let a flood of slightly shorter ones pass.
-    pub(crate) fn is_bulk(&self, len: usize) -> bool {
-        if len < MIN_BULK_LEN {
+    pub(crate) fn is_long(&self, len: usize) -> bool {
+        if len < MIN_THROTTLED_LEN {
             return false;
         }
 
@@ -104,7 +104,7 @@ impl Throttle {
     }
 
     /// Waits until a batch of `writes` writes to a map may be submitted. Returns `None` at once unless they
-    /// are a bulk write and a queue on their way is congested.
+    /// are a long batch and a queue on their way is congested.
     pub(crate) async fn admit(
         self: &Arc<Self>,
         grid: &Grid,
@@ -112,11 +112,11 @@ impl Throttle {
         tenant: Tenant,
         writes: usize,
     ) -> Option<Permit> {
-        if writes < MIN_BULK_LEN {
+        if writes < MIN_THROTTLED_LEN {
             return None;
         }
 
-        let queue = grid.congested().filter(|queue| passes(map, *queue) && self.is_bulk(writes))?;
+        let queue = grid.congested().filter(|queue| passes(map, *queue) && self.is_long(writes))?;
         self.join(grid, queue, tenant).await.ok()
     }
 
@@ -210,11 +210,11 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_of_any_length_is_bulk_and_much_shorter_frames_beside_it_are_not() {
+    fn a_flood_of_any_length_is_long_and_much_shorter_frames_beside_it_are_not() {
         let throttle = Throttle::default();
         for (flood, beside) in [(15, 6), (2, 1), (64, 14)] {
-            (0..100).for_each(|_| _ = throttle.is_bulk(flood));
-            assert_eq!([flood, beside, 16].map(|len| throttle.is_bulk(len)), [true, false, true], "{flood}");
+            (0..100).for_each(|_| _ = throttle.is_long(flood));
+            assert_eq!([flood, beside, 16].map(|len| throttle.is_long(len)), [true, false, true], "{flood}");
         }
     }
 

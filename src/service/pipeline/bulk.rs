@@ -17,7 +17,7 @@ use std::{
 use embergrid_base::load::{Attempt, Load, assign_ranks, date_batch};
 use embergrid_client::wire::{is_bulk_call, v1::op::Verb};
 use embergrid_core::partition::MapView;
-use embergrid_node::runtime::{Priority, RetryBudget};
+use embergrid_node::runtime::RetryBudget;
 use embergrid_types::{BatchRank, CallError, Class, Error, Key, PartitionId, Result, SessionId};
 use tokio::{task::yield_now, time::sleep};
 
@@ -84,8 +84,8 @@ pub(crate) struct Bulk {
     /// The retry budget, shared by all windows from a failure until a retry succeeds. So a partition that is
     /// down delays the request only once.
     retries: Option<RetryBudget>,
-    /// The priority of the whole request, which all its windows have.
-    priority: Priority,
+    /// Whether the whole request is long enough to be a bulk call.
+    is_bulk: bool,
     /// The time at which the request arrived. The durations of all its operations count from then.
     arrived_us: u64,
 }
@@ -97,12 +97,12 @@ impl Bulk {
     /// Prepares to execute operations for `caller`, whose grants are checked for each of them.
     pub(crate) fn new(service: Service, caller: Caller, map: Arc<MapView>) -> Self {
         let arrived_us = service.grid.mono_us();
-        Bulk { arrived_us, service, caller, map, retries: None, priority: Priority::Live }
+        Bulk { arrived_us, service, caller, map, retries: None, is_bulk: false }
     }
 
     /// Records the number of operations in the whole request, once they are all decoded.
     pub(crate) fn set_len(&mut self, operations: usize) {
-        self.priority = if is_bulk_call(operations) { Priority::Background } else { Priority::Live };
+        self.is_bulk = is_bulk_call(operations);
     }
 
     /// Executes the puts that are queued in a load, in its order. Returns the result of each at its index.
@@ -182,7 +182,7 @@ impl Bulk {
         self.service.grid.writes_within_deadline(&self.map).min(Self::WINDOW)
     }
 
-    /// Waits until the throttle admits the window, if it is a bulk write and the node is congested.
+    /// Waits until the throttle admits the window, if it is a long batch of writes and the node is congested.
     async fn admit(&self, window: &[BulkOperation]) -> Option<Permit> {
         let Service { grid, throttle, .. } = &self.service;
         let writes = window.iter().filter(|op| !op.verb.is_read()).count();
@@ -192,12 +192,9 @@ impl Bulk {
     /// Lets other requests run before the next window. If the request is background work, each window is one
     /// of its slices.
     async fn give_way(&self) {
-        let pacer = self.service.grid.pacer();
-        if self.priority == Priority::Background
-            && pacer.has_live_requests()
-            && let Some(pause) = pacer.offer_core()
-        {
-            sleep(pause).await;
+        let grid = &self.service.grid;
+        if self.is_bulk && grid.must_give_way() {
+            grid.pacer().take_turn().await;
         } else {
             yield_now().await;
         }
@@ -255,7 +252,7 @@ impl Bulk {
 
     /// Submits the operations that have no final answer.
     fn submit(&self, pipeline: &mut Pipeline<Vec<SingleAnswer<'_>>>, window: &[BulkOperation]) {
-        let mut batch = pipeline.begin_since(self.arrived_us, self.priority);
+        let mut batch = pipeline.begin_since(self.arrived_us, self.is_bulk);
         for (tag, BulkOperation { key, verb, keyed }) in (0..).zip(window) {
             let result = &mut batch.pipeline.answers[tag as usize].result;
             if matches!(result, None | Some(Err(Failure::Transient(_)))) {

@@ -33,7 +33,7 @@ use std::{
 
 use embergrid_client::wire::{TraceParent, v1::op::Verb};
 use embergrid_core::{partition::View, worker::Primaries};
-use embergrid_node::runtime::{Grid, Priority, Queue};
+use embergrid_node::runtime::{Grid, Queue};
 use embergrid_types::{Error, Result, SessionId};
 
 pub use self::single::{Done, WriteOptions};
@@ -86,7 +86,8 @@ pub(super) struct Pipeline<S> {
 #[must_use = "operations are executed when the batch is submitted"]
 pub(super) struct Batch<'a, S> {
     pipeline: &'a mut Pipeline<S>,
-    priority: Priority,
+    /// Whether the operations belong to a bulk call.
+    is_bulk: bool,
     now_us: u64,
 }
 
@@ -123,14 +124,14 @@ impl<S: AnswerSink> Pipeline<S> {
 
     /// Begins a batch for a live request that has just arrived.
     pub(super) fn begin(&mut self) -> Batch<'_, S> {
-        self.begin_since(self.grid.mono_us(), Priority::Live)
+        self.begin_since(self.grid.mono_us(), false)
     }
 
     /// Begins a batch for a request that arrived at `arrived_us`. The deadlines and durations of
     /// its operations count from then.
-    pub(super) fn begin_since(&mut self, arrived_us: u64, priority: Priority) -> Batch<'_, S> {
-        self.grid.note_request(self.session, priority);
-        Batch { pipeline: self, priority, now_us: arrived_us }
+    pub(super) fn begin_since(&mut self, arrived_us: u64, is_bulk: bool) -> Batch<'_, S> {
+        self.grid.note_request(self.session, is_bulk);
+        Batch { pipeline: self, is_bulk, now_us: arrived_us }
     }
 
     /// Drives all operations in flight. If there is no new answer, the next one wakes the task.
@@ -271,7 +272,7 @@ impl<S: AnswerSink> Batch<'_, S> {
                     view,
                     session: *session,
                     acknowledged_below: *acknowledged_below,
-                    priority: self.priority,
+                    is_bulk: self.is_bulk,
                     now_us: self.now_us,
                 };
                 local.push(&env, partition, operation, answers);
@@ -279,7 +280,7 @@ impl<S: AnswerSink> Batch<'_, S> {
                     local.read(view, ANSWER_BYTES, answers);
                 }
             }
-            Some(node) => forwarder.push(node, operation, self.priority, self.now_us),
+            Some(node) => forwarder.push(node, operation, self.is_bulk, self.now_us),
             None => {
                 let error = Primaries::elsewhere(partition, None);
                 local.refuse(operation.tag, (operation.map, operation.kind()), error, answers);

@@ -17,7 +17,7 @@ use embergrid_client::wire::{
 };
 use embergrid_core::partition::{MapView, Op, PutMode, ReplyTo, Request, Ttl, View};
 use embergrid_definitions::expr::Update;
-use embergrid_node::runtime::{Grid, Priority};
+use embergrid_node::runtime::Grid;
 use embergrid_telemetry::Kind;
 use embergrid_types::{
     Error, Key, KeyKind, MapId, Precedence, RequestId, Result, RowVersion, SessionId, Timestamp, WindowKey,
@@ -184,7 +184,8 @@ pub(super) struct BatchEnv<'a> {
     pub(super) session: SessionId,
     /// The client has the answers to all requests with lower numbers.
     pub(super) acknowledged_below: u64,
-    pub(super) priority: Priority,
+    /// Whether the operations belong to a bulk call.
+    pub(super) is_bulk: bool,
     pub(super) now_us: u64,
 }
 
@@ -280,7 +281,7 @@ impl<'a> BatchEnv<'a> {
             deadline_us: (deadline_ms > 0).then(|| self.now_us + u64::from(deadline_ms) * 1_000),
             precedence,
             ranks,
-            is_bulk: self.priority == Priority::Background,
+            is_bulk: self.is_bulk,
         });
         Ok(Checked::Write { map, request })
     }

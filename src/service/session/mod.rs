@@ -24,7 +24,7 @@ use embergrid_catalog::{Action, supervisor::MemoryOwner};
 use embergrid_client::wire::{ClientFrame, MAX_OUTSTANDING, ServerFrame, v1};
 use embergrid_node::{
     budget::{Budget, Disconnect, Reservation, Tenant},
-    runtime::{Grid, Priority, Queue},
+    runtime::{Grid, Queue},
 };
 use embergrid_types::{Error, Result, SessionId};
 use futures_util::{Stream, TryStreamExt, stream::BoxStream};
@@ -137,7 +137,7 @@ impl Service {
             slices: SessionSlices::new(),
             throttle: self.throttle.clone(),
             frame_len: 0,
-            priority: Priority::Live,
+            is_bulk: false,
             awaited_permit: None,
             busy_poll: BusyPoll::new(limits.busy_poll_us.into()),
             has_said_goodbye: false,
@@ -169,8 +169,8 @@ pub struct Session {
     throttle: Arc<Throttle>,
     /// The number of operations in the last frame, up to [`MAX_COUNTED_LEN`].
     frame_len: usize,
-    /// The priority of that frame.
-    priority: Priority,
+    /// Whether that frame belongs to a bulk call.
+    is_bulk: bool,
     /// Set while the session is throttled.
     awaited_permit: Option<AwaitedPermit>,
     busy_poll: BusyPoll,
@@ -307,12 +307,8 @@ impl Session {
 
         let elements = frame.ops.elements();
         self.frame_len = elements.count_up_to(MAX_COUNTED_LEN);
-        self.priority = if frame.bulk { Priority::Background } else { Priority::Live };
-
-        // A bulk load gives way to the live requests of other clients. This client's own come in the same
-        // stream, so shorter slices would only delay them.
-        let gives_way = frame.bulk && self.grid.is_shared() && self.grid.pacer().has_live_requests();
-        self.slices.set_gives_way(gives_way);
+        self.is_bulk = frame.bulk;
+        self.slices.set_gives_way(frame.bulk && self.grid.must_give_way());
 
         let batch_len = (self.slices.batch_work(self.grid.slack()) / OPERATION_WORK) as usize;
         let order = || PartitionOrder::new(&self.grid.view(), self.grid.partition_count());
@@ -332,7 +328,7 @@ impl Session {
     }
 
     /// The congested queue for which this session's writes may have to wait, and the length by which the
-    /// throttle decides whether they are a bulk write. That is the number of operations in flight if they are
+    /// throttle decides whether they are a long batch. That is the number of operations in flight if they are
     /// many, or else the frame's length if other clients use the node too.
     fn congested(&self) -> Option<(Queue, usize)> {
         let len = match in_flight_len(self.pipeline.under_way()) {
@@ -364,7 +360,7 @@ impl Session {
 
         self.pipeline.refresh();
         let cluster = self.grid.cluster();
-        let mut batch = self.pipeline.begin_since(self.frame_us, self.priority);
+        let mut batch = self.pipeline.begin_since(self.frame_us, self.is_bulk);
         while work < max_work
             && batch.has_capacity()
             && let Some(element) = self.ops.pop()
@@ -376,7 +372,7 @@ impl Session {
                     // congested queue. If it holds the session back, that write is executed later.
                     if let Some((queue, len)) =
                         congested.take_if(|(queue, _)| batch.adds_to(*queue, &operation))
-                        && self.throttle.is_bulk(len)
+                        && self.throttle.is_long(len)
                     {
                         self.awaited_permit =
                             Some(self.throttle.join(&self.grid, queue, self.reserver.tenant));

@@ -99,8 +99,7 @@ impl WriteTracer {
         if let Some(parent) = group.first.trace
             && let Some(queue) = self.queue_for(parent)
         {
-            let count = 1 + group.stages().count();
-            queue.push(count, || spans::of_writes(group, parent, self.clock.start_unix_us()));
+            spans::export_writes(queue, group, parent, self.clock.start_unix_us());
         }
     }
 

@@ -13,12 +13,17 @@ use embergrid_types::{Class, NodeId};
 
 use super::{
     WriteGroup, WriteTracer,
+    export::SpanQueue,
     otlp::{KIND_CLIENT, KIND_INTERNAL, KIND_SERVER, KeyValue, STATUS_ERROR, Span, Status},
 };
 
-/// The spans of a group of writes under `parent`. `clock_start_us` is the Unix time at which the monotonic clock
-/// started.
-pub(super) fn of_writes(group: &WriteGroup, parent: TraceParent, clock_start_us: u64) -> Vec<Span> {
+/// Exports a group of writes under `parent`. `clock_start_us` is the Unix time at which the monotonic clock started.
+pub(super) fn export_writes(queue: &SpanQueue, group: &WriteGroup, parent: TraceParent, clock_start_us: u64) {
+    queue.push(1 + group.stages().count(), || of_writes(group, parent, clock_start_us));
+}
+
+/// The span of the group, followed by one for each of its stages.
+fn of_writes(group: &WriteGroup, parent: TraceParent, clock_start_us: u64) -> Vec<Span> {
     let kind = group.first.kind.name();
     let map = &group.map.map.name;
     let own = child_of(parent);

@@ -184,17 +184,17 @@ pub struct ScoreTask {
     pub row: Bytes,
     /// The write that waits for it, if any.
     pub waiter: ScoreWaiter,
-    /// Whether it is the first request for a live write: no dry run, history or retry. Drift monitoring
-    /// counts these.
-    pub is_live: bool,
+    /// Whether drift monitoring counts it. That is so for the first request of a write, unless the write is a dry
+    /// run or history.
+    pub is_sampled: bool,
 }
 
-/// The kind of write that waits for a score. Each kind has its own queue for a model.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The kind of write that waits for a score, most urgent first. Each kind has its own queue for a model.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ScoreWaiter {
     /// A client's write whose latency matters.
-    LiveWrite,
-    /// A write of a load, a source or a job.
+    Write,
+    /// A write of a bulk call, a source or an update job.
     BulkWrite,
     /// The row is stored already.
     Nobody,

@@ -71,8 +71,8 @@ impl WritePath<'_> {
                 map: map.clone(),
                 key: op.request.key.clone(),
                 row: row.clone(),
-                waiter: if op.request.is_bulk { ScoreWaiter::BulkWrite } else { ScoreWaiter::LiveWrite },
-                is_live: op.policy.is_sampled && !is_fallback,
+                waiter: if op.request.is_bulk { ScoreWaiter::BulkWrite } else { ScoreWaiter::Write },
+                is_sampled: op.policy.is_sampled && !is_fallback,
             }));
             ticket
         });

@@ -106,7 +106,7 @@ impl Monitors {
     /// Counts a live write, and decides whether it is sampled.
     #[inline]
     pub(in crate::runtime) fn draw(&self, task: &ScoreTask) -> Option<Arc<Drawn>> {
-        if !task.is_live {
+        if !task.is_sampled {
             return None;
         }
 

@@ -149,8 +149,8 @@ impl ShareMonitors {
 
     /// Counts a live write of a binding without rules, for the rates of labels.
     #[inline]
-    pub(in crate::runtime) fn scored(&self, ScoreTask { binding, map, row, is_live, .. }: &ScoreTask) {
-        if *is_live
+    pub(in crate::runtime) fn scored(&self, ScoreTask { binding, map, row, is_sampled, .. }: &ScoreTask) {
+        if *is_sampled
             && !map.map.enrichment.labels.is_empty()
             && let Some(counters) = self.0.load().revisions.get(&(binding.id, binding.revision))
             && counters.plan.decider().is_none()

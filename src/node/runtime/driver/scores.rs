@@ -121,11 +121,12 @@ impl Driver {
         self.score_queues[at].requests.push(request, |request| request.is_wanted(&self.worker));
     }
 
-    /// The index of a queue that can begin a batch.
+    /// The index of the most urgent queue that can begin a batch.
     pub(super) fn ready_queue(&self, shared: &Shared) -> Option<usize> {
-        self.score_queues.iter().position(|queue| {
+        let ready = self.score_queues.iter().enumerate().filter(|(_, queue)| {
             queue.requests.len() > 0 && (queue.in_flight_us < IN_FLIGHT_US || shared.pool.has_idle_thread())
-        })
+        });
+        ready.min_by_key(|(_, queue)| queue.waiter).map(|(at, _)| at)
     }
 
     /// The expected cost of the queued requests that writes wait for. Throttling writes would not shorten the
@@ -207,7 +208,7 @@ impl Driver {
             }
         };
         match waiter {
-            ScoreWaiter::LiveWrite | ScoreWaiter::BulkWrite => shared.pool.run_counted(expected_us, run),
+            ScoreWaiter::Write | ScoreWaiter::BulkWrite => shared.pool.run_counted(expected_us, run),
             ScoreWaiter::Nobody => shared.pool.run_later(run),
         }
     }

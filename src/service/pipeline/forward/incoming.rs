@@ -12,7 +12,7 @@ use embergrid_types::{Error, MapId, Result};
 
 use super::{ForwardedBatch, ForwardedReplies, NewerCatalog, REPLY_BYTES};
 use crate::{
-    flow_control::throttle::{MIN_BULK_LEN, Permit, Throttle},
+    flow_control::throttle::{MIN_THROTTLED_LEN, Permit, Throttle},
     pipeline::{
         answer::{Answer, AnswerSink, EncodedReplies},
         local::LocalExecutor,
@@ -59,11 +59,11 @@ pub(super) async fn execute(
     Ok(ForwardedReplies { catalog, memory, replies: Raw(replies.take(usize::MAX).into_bytes()) })
 }
 
-/// Waits until the throttle admits the batch, if it is a bulk write and this node is congested. The wait
+/// Waits until the throttle admits the batch, if it is long and this node is congested. The wait
 /// counts against the deadlines of its operations.
 async fn admit(grid: &Grid, throttle: &Arc<Throttle>, batch: &mut ForwardedBatch) -> Option<Permit> {
-    grid.note_request(batch.session, batch.priority);
-    if batch.writes < MIN_BULK_LEN {
+    grid.note_request(batch.session, batch.is_bulk);
+    if batch.writes < MIN_THROTTLED_LEN {
         return None;
     }
 
@@ -99,7 +99,7 @@ fn push_all(
         view: &view,
         session: batch.session,
         acknowledged_below: batch.acknowledged_below,
-        priority: batch.priority,
+        is_bulk: batch.is_bulk,
         now_us: grid.mono_us().saturating_sub(batch.waited_us),
     };
 

@@ -19,7 +19,7 @@ use embergrid_core::partition::View;
 use embergrid_net::{Call, Net, Raw};
 use embergrid_node::{
     budget::{Reservation, Tenant},
-    runtime::{Grid, Priority},
+    runtime::Grid,
 };
 use embergrid_types::{CatalogVersion, MapId, SchemaId, SessionId};
 use serde::{Deserialize, Serialize};
@@ -46,12 +46,12 @@ struct ForwardedBatch {
     tenant: Tenant,
     /// The maps that the batch writes to.
     written: BTreeSet<MapId>,
-    /// The length by which the receiver's throttle decides whether this is a bulk write. It is the number of
+    /// The length by which the receiver's throttle decides whether this is a long batch. It is the number of
     /// writes that the client has sent together, to any node; or the number of its operations in flight, if
     /// those are many (protocol rule 12).
     writes: usize,
-    /// The priority of the client's request, of which the batch may be a small part.
-    priority: Priority,
+    /// Whether the client's request, of which the batch may be a small part, is a bulk call.
+    is_bulk: bool,
     /// The catalog version that the sender knows.
     catalog: CatalogVersion,
     /// The age of the batch. Deadlines are relative to its creation.

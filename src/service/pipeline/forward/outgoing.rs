@@ -17,10 +17,7 @@ use std::{
 use bytes::Bytes;
 use embergrid_client::wire::{Elements, Packed, TAG, TraceParent, v1};
 use embergrid_net::{Call, Raw};
-use embergrid_node::{
-    budget::Tenant,
-    runtime::{Grid, Priority},
-};
+use embergrid_node::{budget::Tenant, runtime::Grid};
 use embergrid_types::{CallError, Class, Error, MapId, NodeId, Result, SessionId};
 use slab::Slab;
 
@@ -76,7 +73,7 @@ struct Outbox {
 /// A batch that has not been sent yet.
 struct UnsentBatch {
     number: u64,
-    priority: Priority,
+    is_bulk: bool,
     since_us: u64,
     ops: Packed<3>,
     keyed: Vec<(u32, KeyedWrite)>,
@@ -103,10 +100,10 @@ struct Returned {
 }
 
 impl UnsentBatch {
-    fn new(number: u64, priority: Priority, since_us: u64) -> Self {
+    fn new(number: u64, is_bulk: bool, since_us: u64) -> Self {
         UnsentBatch {
             number,
-            priority,
+            is_bulk,
             since_us,
             ops: Packed::default(),
             keyed: Vec::new(),
@@ -201,16 +198,16 @@ impl Forwarder {
         &mut self,
         node: NodeId,
         operation: Operation<'_>,
-        priority: Priority,
+        is_bulk: bool,
         now_us: u64,
     ) {
         let tag = operation.tag;
         let bytes = operation.size();
 
         let outbox = self.nodes.entry(node).or_default();
-        if outbox.waiting.back().is_none_or(|batch| !batch.fits(bytes) || batch.priority != priority) {
+        if outbox.waiting.back().is_none_or(|batch| !batch.fits(bytes) || batch.is_bulk != is_bulk) {
             self.last_batch += 1;
-            outbox.waiting.push_back(UnsentBatch::new(self.last_batch, priority, now_us));
+            outbox.waiting.push_back(UnsentBatch::new(self.last_batch, is_bulk, now_us));
         }
         let Some(batch) = outbox.waiting.back_mut() else { return };
 
@@ -235,7 +232,7 @@ impl Forwarder {
             while outbox.calls < CALLS_PER_NODE
                 && let Some(UnsentBatch {
                     number,
-                    priority,
+                    is_bulk,
                     since_us,
                     ops,
                     keyed,
@@ -255,7 +252,7 @@ impl Forwarder {
                     tenant: self.tenant,
                     written,
                     writes,
-                    priority,
+                    is_bulk,
                     catalog: view.version,
                     waited_us: self.grid.mono_us().saturating_sub(since_us),
                     needs_rows: self.needs_rows,
@@ -426,8 +423,8 @@ mod tests {
     #[test]
     fn operations_leave_under_their_slots_and_deadlines_count_from_the_start_of_the_batch() {
         let cases = [(0, 1_000_000), (50, 1_000_000), (50, 1_030_500), (0, 1_030_500)];
-        let mut built = UnsentBatch::new(1, Priority::Live, 1_000_000);
-        let mut received = UnsentBatch::new(1, Priority::Live, 1_000_000);
+        let mut built = UnsentBatch::new(1, false, 1_000_000);
+        let mut received = UnsentBatch::new(1, false, 1_000_000);
         for (slot, (deadline_ms, now_us)) in cases.into_iter().enumerate() {
             built.push(operation(77, deadline_ms), slot + 10, now_us);
             let mut packed = Packed::<3>::default();

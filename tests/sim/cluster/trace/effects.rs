@@ -24,7 +24,7 @@ impl Trace {
             Effect::Explain(partition, ReasonsTask { ticket, map, binding, revision, record }) => {
                 self.add((partition, ticket, map, binding, revision, record.digest(0)));
             }
-            Effect::Score(partition, ScoreTask { ticket, binding, map, key, row, waiter, is_live }) => {
+            Effect::Score(partition, ScoreTask { ticket, binding, map, key, row, waiter, is_sampled }) => {
                 self.add((
                     partition,
                     ticket,
@@ -34,7 +34,7 @@ impl Trace {
                     key.packed(),
                     row,
                     *waiter as u8,
-                    is_live,
+                    is_sampled,
                 ));
                 self.add_view(map);
             }
