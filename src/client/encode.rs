@@ -108,6 +108,10 @@ impl Operation for EncodedOp {
     fn is_write(&self) -> bool {
         self.is_write
     }
+
+    fn is_bulk(&self) -> bool {
+        self.is_bulk
+    }
 }
 
 /// Encodes the operations of one call.

@@ -166,11 +166,17 @@ impl<O: Operation> Session<O> {
 
         let mut count = 0;
         let mut bytes = 0;
+        let mut is_bulk = None;
         while let Some((tag, unanswered)) =
             queue.front().and_then(|tag| Some((*tag, self.unanswered.get_mut(*tag as usize)?)))
         {
             let size = unanswered.op.bytes();
             if count > 0 && bytes + size > self.limits.frame_bytes {
+                break;
+            }
+
+            // A node treats all operations of a frame alike, so live ones share none with a bulk call.
+            if *is_bulk.get_or_insert(unanswered.op.is_bulk()) != unanswered.op.is_bulk() {
                 break;
             }
 

@@ -11,6 +11,8 @@ pub trait Operation {
     fn bytes(&self) -> usize;
     /// Whether it is a write. A write gets a request number, by which the grid recognises its retries.
     fn is_write(&self) -> bool;
+    /// Whether it belongs to a call with so many rows that a node treats it as background work.
+    fn is_bulk(&self) -> bool;
 }
 
 /// Identifies the recipient of an operation's answer. Opaque to the session.

@@ -131,7 +131,7 @@ impl Stream for Writer {
         // The session passes each operation of the next frame to the closure. It returns the request number
         // below which all answers have arrived, or `None` if there is nothing to send.
         let acknowledged_below = session.frame(link, this.shared.now_us(), |op, tag, number| {
-            bulk |= op.is_bulk;
+            bulk = op.is_bulk;
             if op.is_statement() {
                 op.append_statement_to(&mut statements, tag);
             } else {

@@ -93,6 +93,9 @@ pub struct Loader {
     map: Map,
     load: Load<Put>,
     queue: Queue,
+    /// The rows so far, which tell whether the load is a bulk call. Its parts may be short even then: if its
+    /// rows are long, or arrive slowly.
+    rows_pushed: usize,
     /// Counts the writes to each row, which tells them apart under one idempotency key.
     occurrences: Occurrences,
     /// Adapts the rows if the map gains a column during the load.
@@ -113,6 +116,7 @@ impl Loader {
             map,
             load,
             queue: Queue::default(),
+            rows_pushed: 0,
             has_outage: false,
             occurrences: Occurrences::default(),
             pace_listener: None,
@@ -211,6 +215,7 @@ impl Loader {
 
         let occurrence = self.count_occurrence(&key, &verb);
         self.queue.pushed.push_back(Entry { position, key, verb, occurrence });
+        self.rows_pushed += 1;
         Ok(())
     }
 
@@ -373,7 +378,7 @@ impl Loader {
         let rows = Vec::from_iter(
             batch.iter().map(|attempt| (self.load.key(attempt), part[attempt.row].verb.row())),
         );
-        let ranks = self.map.ranks(&rows, is_bulk_call(part.len())).await;
+        let ranks = self.map.ranks(&rows, is_bulk_call(self.rows_pushed)).await;
         Some((batch, ranks))
     }
 
@@ -388,7 +393,7 @@ impl Loader {
                 entry.occurrence,
             )
         }));
-        self.map.put_answers(self.map.call_each(&ops, is_bulk_call(part.len())).await).await
+        self.map.put_answers(self.map.call_each(&ops, is_bulk_call(self.rows_pushed)).await).await
     }
 
     /// Counts the final result of a row for the report, and turns it into an answer.

@@ -29,7 +29,7 @@ pub struct ClientFrame {
     pub goodbye: bool,
     /// Each a [`v1::StatementOp`].
     pub statements: Packed<5>,
-    /// Whether any operation belongs to a [bulk call](super::is_bulk_call).
+    /// Whether its operations belong to a [bulk call](super::is_bulk_call).
     pub bulk: bool,
 }
 

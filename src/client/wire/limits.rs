@@ -19,7 +19,7 @@ pub const MAX_STATEMENT_BYTES: usize = 64 << 10;
 
 /// Whether a call or a request with so many rows is a *bulk call*. Nobody waits for a single one of its rows, so
 /// a node lets other requests go first. The limit is above the candidates that a ranking usually scores at once.
-/// The Java SDK cuts its longer calls into requests of this length.
+/// The Java SDK cuts its longer calls into requests of this length, and keeps shared requests below it.
 pub fn is_bulk_call(rows: usize) -> bool {
     rows >= 1_000
 }

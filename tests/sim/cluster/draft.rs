@@ -48,6 +48,10 @@ impl Operation for Draft {
     fn is_write(&self) -> bool {
         matches!(&self.action, Action::Write(op) if !op.is_read())
     }
+
+    fn is_bulk(&self) -> bool {
+        false
+    }
 }
 
 /// An operation in a frame.

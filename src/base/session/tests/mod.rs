@@ -35,6 +35,7 @@ struct Op {
     key: Key,
     bytes: usize,
     is_write: bool,
+    is_bulk: bool,
 }
 
 impl Operation for Op {
@@ -48,6 +49,10 @@ impl Operation for Op {
 
     fn is_write(&self) -> bool {
         self.is_write
+    }
+
+    fn is_bulk(&self) -> bool {
+        self.is_bulk
     }
 }
 
@@ -112,16 +117,20 @@ impl Rig {
 
     /// Writes a key of one of the two partitions.
     fn put_in(&mut self, call: u32, partition: u16) {
-        let op = Op { key: key_in(partition), bytes: 30, is_write: true };
+        let op = Op { key: key_in(partition), bytes: 30, is_write: true, is_bulk: false };
         self.session.submit(op, caller(call), DEADLINE_US).expect("it fits");
     }
 
     fn put_bytes(&mut self, call: u32, bytes: usize) -> Result<(), Error> {
-        self.session.submit(Op { key: key_in(0), bytes, is_write: true }, caller(call), DEADLINE_US)
+        self.session.submit(
+            Op { key: key_in(0), bytes, is_write: true, is_bulk: false },
+            caller(call),
+            DEADLINE_US,
+        )
     }
 
     fn get(&mut self, call: u32) {
-        let op = Op { key: key_in(0), bytes: 30, is_write: false };
+        let op = Op { key: key_in(0), bytes: 30, is_write: false, is_bulk: false };
         self.session.submit(op, caller(call), DEADLINE_US).expect("it fits");
     }
 

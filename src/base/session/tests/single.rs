@@ -67,6 +67,19 @@ fn the_limits_of_a_node_count() {
 }
 
 #[test]
+fn a_live_write_shares_no_frame_with_a_bulk_call() {
+    let (mut rig, link) = opened();
+    for (call, is_bulk) in (0..).zip([true, true, false, true]) {
+        let op = Op { key: key_in(0), bytes: 1, is_write: true, is_bulk };
+        rig.session.submit(op, caller(call), DEADLINE_US).unwrap();
+    }
+
+    assert_eq!(rig.sent(link), [(0, 1), (1, 2)]);
+    assert_eq!(rig.sent(link), [(2, 3)]);
+    assert_eq!(rig.sent(link), [(3, 4)]);
+}
+
+#[test]
 fn the_lowest_unanswered_write_bounds_how_many_follow() {
     let (mut rig, link) = opened();
     (0..6).for_each(|call| rig.put(call));

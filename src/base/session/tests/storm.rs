@@ -59,7 +59,7 @@ impl Seen {
     fn apply(&mut self, rig: &mut Rig, event: &Event) {
         match event {
             Event::Submit { partition, is_write } => {
-                let op = Op { key: key_in(*partition), bytes: 30, is_write: *is_write };
+                let op = Op { key: key_in(*partition), bytes: 30, is_write: *is_write, is_bulk: false };
                 rig.session.submit(op, caller(self.calls), NEVER).expect("it fits");
                 self.calls += 1;
             }

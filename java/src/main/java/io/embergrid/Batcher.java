@@ -20,6 +20,8 @@ final class Batcher {
     private static final long STALL = TimeUnit.MILLISECONDS.toNanos(250);
     /** The limit with stalled requests, which leaves threads for other routes. */
     private static final int MAX_REQUESTS = 16;
+    /** A node takes a request with more rows for a bulk call, and lets other requests go first. */
+    private static final int MAX_SHARED_ROWS = 999;
 
     /** The permission to have a request in flight. */
     private static final class Slot {
@@ -91,7 +93,7 @@ final class Batcher {
     private void sendAlone(Call call) {
         Deque<Operation> rest = new ArrayDeque<>(call.operations());
         while (!rest.isEmpty() && !call.isDone()) {
-            sender.send(call.route(), takeRequest(call.route(), rest));
+            sender.send(call.route(), takeRequest(call.route(), rest, rest.size()));
             call.restartTimeout();
         }
     }
@@ -119,7 +121,7 @@ final class Batcher {
     private synchronized List<Operation> next(Lane lane, Slot slot) {
         lane.slots.remove(slot);
         if (lane.needsSlot()) {
-            List<Operation> request = takeRequest(lane.route, lane.waiting);
+            List<Operation> request = takeRequest(lane.route, lane.waiting, MAX_SHARED_ROWS);
             slot.since = System.nanoTime();
             lane.slots.add(slot);
             return request;
@@ -130,10 +132,10 @@ final class Batcher {
         return List.of();
     }
 
-    private static List<Operation> takeRequest(Route route, Deque<Operation> queue) {
+    private static List<Operation> takeRequest(Route route, Deque<Operation> queue, int maxRows) {
         List<Operation> request = new ArrayList<>();
         long bytes = 0;
-        while (!queue.isEmpty() && route.fits(request.size() + 1, bytes + queue.element().json().length)) {
+        while (!queue.isEmpty() && request.size() < maxRows && route.fits(request.size() + 1, bytes + queue.element().json().length)) {
             bytes += queue.element().json().length;
             request.add(queue.remove());
         }
