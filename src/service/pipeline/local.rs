@@ -12,6 +12,7 @@ use std::{
     time::Duration,
 };
 
+use embergrid_base::prefetch::prefetch_value;
 use embergrid_catalog::supervisor::MemoryOwner;
 use embergrid_client::wire::v1::op::Verb;
 use embergrid_core::{
@@ -274,6 +275,13 @@ impl LocalExecutor {
     pub(super) fn poll_answers(&mut self, cx: &mut Context<'_>, answers: &mut impl AnswerSink) -> Poll<()> {
         let Some(connection) = &self.connection else { return Poll::Pending };
         ready!(connection.poll_replies(cx, &mut self.received));
+
+        // The writes have waited for a tick, and left the CPU's cache meanwhile.
+        for reply in &self.received {
+            if let Some(write) = self.under_way.get(reply.tag as usize) {
+                prefetch_value(write);
+            }
+        }
 
         let newest = self.grid.newest_view();
         let mut recorder = self.tracer.recorder();

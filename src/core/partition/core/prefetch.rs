@@ -85,11 +85,15 @@ impl Core {
         }
     }
 
-    /// Prefetches a primary's queue of uncommitted entries. If the step brings scores, it also prefetches the
+    /// Prefetches the queues that every step of a primary uses. If the step brings scores, it also prefetches the
     /// operation that waits for them, and returns its request.
     fn prefetch_primary(&self, step: PrefetchStep<'_>) -> Option<&Request> {
         let Role::Primary(primary) = &self.role else { return None };
         primary.head.uncommitted.prefetch();
+
+        // Every input and every commit finds these queues empty as a rule, but has to look.
+        primary.operations.prefetch_queues();
+        prefetch_value(&primary.maintenance.inbox.acknowledgements);
 
         let PrefetchStep::Scores(ticket) = step else { return None };
         primary.operations.prefetch(primary.score_requests.operation_of(ticket)?)

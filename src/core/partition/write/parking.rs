@@ -117,6 +117,13 @@ impl OperationTable {
         Some(&mut self.parked.get_mut(&id)?.op)
     }
 
+    /// Prefetches the queues that are checked after every input.
+    pub(crate) fn prefetch_queues(&self) {
+        prefetch_value(&self.ready);
+        prefetch_value(&self.ingestion.running);
+        prefetch_value(&self.updates);
+    }
+
     /// Prefetches a parked operation into the CPU's cache, and returns its request.
     pub(crate) fn prefetch(&self, id: OpId) -> Option<&Request> {
         let parked = self.parked.get(&id)?;
