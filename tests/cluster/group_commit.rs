@@ -107,3 +107,24 @@ async fn a_live_write_is_scored_before_the_bulk_writes_that_came_earlier() {
     });
     assert_eq!(replies[0].tag, LAST);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_query_by_key_is_a_live_request_and_a_scan_is_not() {
+    let cluster = Cluster::found_with(1, Options { backup_count: 0, ..options() }).await;
+    let pacer = cluster.grid(0).pacer();
+    let client = cluster.client(0).await;
+    client.create_map("payments", Some(PAYMENTS)).await.unwrap();
+    let map = client.map("payments").await.unwrap();
+    let query = async |condition| map.query(condition, None).await.unwrap().all().await.unwrap();
+
+    query("amount > 0").await;
+    assert!(!pacer.has_live_requests());
+
+    // The pacer forgets a request after a second, so a slow machine may need another one.
+    soon(async {
+        while !pacer.has_live_requests() {
+            query("id = 7").await;
+        }
+    })
+    .await;
+}

@@ -42,7 +42,7 @@ pub struct Request {
     /// The row's ranks among the rows of its batch that count for the same entity's rolling features. Rows
     /// with higher ranks wait until the request has either used or skipped each of these (rule 93).
     pub ranks: Vec<BatchRank>,
-    /// Whether it is one of many rows of a load, a source or a job. Other writes do not wait behind its scores.
+    /// Whether it is one of many rows of a bulk call, a source or a job. Its scores wait in a queue of their own.
     pub is_bulk: bool,
 }
 

@@ -1,7 +1,7 @@
 //! The rule by which background work gives way to live requests.
 //!
 //! *Background work* is work on many rows, where nobody waits for a single one: jobs, scans, snapshots, backups,
-//! and the bulk calls of clients. Every other request is *live*, and its latency matters. The node cannot preempt
+//! purges, and the bulk calls of clients. Every other request is *live*, and its latency matters. The node cannot preempt
 //! running work, and the operating system preempts it only after milliseconds. So:
 //!
 //! - Background work runs in short slices, and offers its core to other threads after each. The slice of a
@@ -9,7 +9,7 @@
 //! - While the node serves live requests, the batches that background work hands to the workers are short too.
 //!   On an idle node they are long, because those cost less for each row.
 //! - If another thread takes the offered core, cores are scarce. While live requests keep arriving, all
-//!   background work of the node then takes turns, one slice every few milliseconds. On a machine with idle
+//!   background work of the node then shares one slice every few milliseconds. On a machine with idle
 //!   cores it never pauses, so it keeps its speed there.
 //!
 //! A low priority for its threads would be simpler. But background work takes locks that the workers need, and
@@ -30,8 +30,8 @@ const PAUSES_FOR_US: u64 = 30_000;
 const CONTENDED_YIELD_US: u64 = 30;
 /// The time between two slices while cores are scarce. It is several times as long as a slice, together with
 /// the work that the slice causes at the primaries and their backups.
-const TURN_US: u64 = 4_000;
-/// The longest pause, however much work waits for its turn. The deadlines of a load's rows run meanwhile.
+const SLICE_INTERVAL_US: u64 = 4_000;
+/// The longest pause, however much work waits. The deadlines of a load's rows run meanwhile.
 const MAX_PAUSE_US: u64 = 40_000;
 
 /// Paces the background work of a node.
@@ -44,8 +44,8 @@ pub struct Pacer {
     request_for_pauses: Recent<PAUSES_FOR_US>,
     /// Another thread has taken a core that background work has offered.
     taken_core: Recent<PAUSES_FOR_US>,
-    /// The time of the last turn that was given out.
-    last_turn_us: Mutex<u64>,
+    /// The time at which the last slice that waits may begin.
+    last_slice_us: Mutex<u64>,
 }
 
 impl Pacer {
@@ -55,12 +55,12 @@ impl Pacer {
             request_for_batches: Recent::default(),
             request_for_pauses: Recent::default(),
             taken_core: Recent::default(),
-            last_turn_us: Mutex::new(0),
+            last_slice_us: Mutex::new(0),
         }
     }
 
-    /// Records that a live request has arrived.
-    pub(super) fn note_live_request(&self, now_us: u64) {
+    /// Records that a live request has arrived at `now_us`, on the monotonic clock.
+    pub fn note_live_request(&self, now_us: u64) {
         self.request_for_batches.note(now_us);
         self.request_for_pauses.note(now_us);
     }
@@ -78,19 +78,19 @@ impl Pacer {
         self.pause_after_yield(began_us, self.clock.mono_us())
     }
 
-    /// Like [`offer_core`](Self::offer_core), but blocks the thread for the pause.
-    pub fn give_way(&self) {
-        if let Some(pause) = self.offer_core() {
-            thread::sleep(pause);
-        }
-    }
-
     /// Like [`offer_core`](Self::offer_core), but suspends the task for the pause. Without a pause, the task still
     /// lets the others of its thread run.
-    pub async fn take_turn(&self) {
+    pub async fn give_way(&self) {
         match self.offer_core() {
             Some(pause) => tokio::time::sleep(pause).await,
             None => tokio::task::yield_now().await,
+        }
+    }
+
+    /// Like [`offer_core`](Self::offer_core), but blocks the thread for the pause.
+    pub(super) fn give_way_blocking(&self) {
+        if let Some(pause) = self.offer_core() {
+            thread::sleep(pause);
         }
     }
 
@@ -103,9 +103,9 @@ impl Pacer {
             return None;
         }
 
-        let mut last_turn_us = self.last_turn_us.lock();
-        let pause_us = (last_turn_us.saturating_sub(ended_us) + TURN_US).min(MAX_PAUSE_US);
-        *last_turn_us = ended_us + pause_us;
+        let mut last_slice_us = self.last_slice_us.lock();
+        let pause_us = (last_slice_us.saturating_sub(ended_us) + SLICE_INTERVAL_US).min(MAX_PAUSE_US);
+        *last_slice_us = ended_us + pause_us;
         Some(Duration::from_micros(pause_us))
     }
 }
@@ -138,17 +138,17 @@ mod tests {
 
         pacer.note_live_request(100_000);
         assert_eq!(pause_us(&pacer, 101_000, 1), None);
-        assert_eq!(pause_us(&pacer, 102_000, 100), Some(TURN_US));
-        assert_eq!(pause_us(&pacer, 110_000, 1), Some(TURN_US));
+        assert_eq!(pause_us(&pacer, 102_000, 100), Some(SLICE_INTERVAL_US));
+        assert_eq!(pause_us(&pacer, 110_000, 1), Some(SLICE_INTERVAL_US));
         assert_eq!(pause_us(&pacer, 100_000 + PAUSES_FOR_US, 100), None);
     }
 
     #[test]
-    fn concurrent_work_takes_turns_but_waits_for_a_bounded_time() {
+    fn concurrent_work_shares_the_slices_but_waits_for_a_bounded_time() {
         let pacer = Pacer::new(Clock::start());
         pacer.note_live_request(0);
-        for turn in 1..20 {
-            assert_eq!(pause_us(&pacer, 1_000, 100), Some((turn * TURN_US).min(MAX_PAUSE_US)));
+        for waiting in 1..20 {
+            assert_eq!(pause_us(&pacer, 1_000, 100), Some((waiting * SLICE_INTERVAL_US).min(MAX_PAUSE_US)));
         }
     }
 }

@@ -154,7 +154,7 @@ impl Grid {
         if let Some(answer) = cursor.and_then(|cursor| self.inner.open_backups.page(cut, cursor)) {
             // A block is one slice of background work, which includes its way into the backup's file.
             if matches!(answer, (Page::Block(_), _)) && self.pacer().has_live_requests() {
-                self.pacer().take_turn().await;
+                self.pacer().give_way().await;
             }
             return Ok(answer);
         }

@@ -21,7 +21,7 @@ use embergrid_core::{
     feed::TokenKey,
     partition::View,
     store::Reader,
-    worker::{Forward, Input, Primaries, Proposed},
+    worker::{Forward, Garbage, Input, Primaries, Proposed},
 };
 use embergrid_net::Net;
 use embergrid_telemetry::Metrics;
@@ -145,6 +145,8 @@ pub(super) struct Shared {
     pub(super) readers: Vec<ArcSwapOption<Reader>>,
     /// Configuration changes that this node's primaries request from the control group.
     pub(super) proposals: mpsc::UnboundedSender<Proposed>,
+    /// The memory that workers have given up, on its way to the task that frees it.
+    pub(super) garbage: mpsc::UnboundedSender<Garbage>,
     /// Requests that were queued during a handover, to be forwarded to the new primary.
     pub(super) forwards: mpsc::UnboundedSender<Vec<Forward>>,
     /// A panic has left the node in an unknown state, so it must exit.
@@ -225,6 +227,11 @@ impl Shared {
     pub(super) fn propose(&self, proposed: Proposed) {
         // Fails only during shutdown.
         let _ = self.proposals.send(proposed);
+    }
+
+    /// Has memory freed in the background. While the node shuts down, it is freed at once.
+    pub(super) fn free(&self, garbage: Garbage) {
+        let _ = self.garbage.send(garbage);
     }
 
     /// The index of the worker that owns the partition.

@@ -304,6 +304,7 @@ async fn start_workers(
     };
 
     let (proposals, proposed) = mpsc::unbounded_channel();
+    let (garbage, unfreed) = mpsc::unbounded_channel();
     let (forwards, waiting) = mpsc::unbounded_channel();
     let budget = Budget::new(memory_limit, options.receive_bytes);
     let (processors, unfinished) = Processors::start(cores() / 2, budget.clone())?;
@@ -345,6 +346,7 @@ async fn start_workers(
         placed: watch::Sender::default(),
         readers: (0..partitions).map(|_| ArcSwapOption::empty()).collect(),
         proposals,
+        garbage,
         forwards,
         is_broken: watch::Sender::new(false),
         workers: OnceLock::new(),
@@ -399,6 +401,7 @@ async fn start_workers(
     tasks.spawn(forward::run(grid.clone(), waiting));
     tasks.spawn(cutover::follow(grid.clone(), view_sender));
     tasks.spawn(upkeep::bound_subscribers(grid.clone()));
+    tasks.spawn(upkeep::free_garbage(grid.clone(), unfreed));
     tasks.spawn(upkeep::every_second(grid.clone()));
     tasks.spawn(purge::enforce(grid.clone()));
     tasks.spawn(open_backups::watch(grid.clone()));

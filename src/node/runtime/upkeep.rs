@@ -1,11 +1,12 @@
 //! A node's housekeeping tasks, which run for as long as it does: the timers of the workers, the memory limit
-//! of subscribers, and the cleanup once a second.
+//! of subscribers, the freeing of garbage, and the cleanup once a second.
 
 use std::{sync::atomic::Ordering, time::Duration};
 
 use embergrid_catalog::supervisor::MemoryOwner;
-use embergrid_core::worker::Input;
+use embergrid_core::worker::{Garbage, Input};
 use embergrid_net::on_beat;
+use tokio::{sync::mpsc, task::spawn_blocking};
 
 use super::{
     grid::Grid,
@@ -32,6 +33,16 @@ pub(super) async fn wake_workers(grid: Grid) {
             }
         }
         shared.alarm.expired(shared.clock, now_us + WAKE_GAP_US).await;
+    }
+}
+
+/// Frees the garbage of the workers as [background work](super::background), one partition at a time. At a
+/// purge, all partitions of all nodes have some at the same moment.
+pub(super) async fn free_garbage(grid: Grid, mut unfreed: mpsc::UnboundedReceiver<Garbage>) {
+    while let Some(garbage) = unfreed.recv().await {
+        // This fails only if the runtime shuts down.
+        let _ = spawn_blocking(move || drop(garbage)).await;
+        grid.pacer().give_way().await;
     }
 }
 

@@ -121,15 +121,19 @@ impl<W: Tick> Workers<W> {
                 continue;
             }
 
-            let is_full = messages.len() >= FULL_BATCH;
-            self.workers[worker].mailbox.lock().messages.append(messages);
+            let is_full_batch = messages.len() >= FULL_BATCH;
+            let mut mailbox = self.workers[worker].mailbox.lock();
+            mailbox.messages.append(messages);
+            let is_long_tick = mailbox.messages.len() >= FULL_BATCH;
+            drop(mailbox);
 
-            if !is_full {
-                self.schedule(worker);
-            } else if THIS_THREAD.get() == Some(worker) {
+            let is_own = THIS_THREAD.get() == Some(worker);
+            if is_own && is_full_batch {
                 runs_here = Some(worker);
-            } else {
+            } else if !is_own && is_long_tick {
                 self.threads[worker].add(worker);
+            } else {
+                self.schedule(worker);
             }
         }
 

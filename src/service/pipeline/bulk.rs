@@ -191,10 +191,10 @@ impl Bulk {
 
     /// Lets other requests run before the next window. If the request is background work, each window is one
     /// of its slices.
-    async fn give_way(&self) {
+    async fn yield_between_windows(&self) {
         let grid = &self.service.grid;
         if self.is_bulk && grid.must_give_way() {
-            grid.pacer().take_turn().await;
+            grid.pacer().give_way().await;
         } else {
             yield_now().await;
         }
@@ -202,7 +202,7 @@ impl Bulk {
 
     /// Executes one window, with retries. Returns a result for each of its operations.
     async fn execute(&mut self, window: &[BulkOperation]) -> Vec<Result<Done>> {
-        self.give_way().await;
+        self.yield_between_windows().await;
         let Service { grid, window_queues, .. } = &self.service;
         let is_slow = are_scored(window) && self.max_writes() < Self::WINDOW;
         // The permit limits the windows in flight for a slow model.

@@ -1,4 +1,4 @@
-//! Limits how many windows of bulk writes are in flight for a map with a slow model.
+//! Limits how many windows of batch requests are in flight for a map with a slow model.
 //!
 //! A window is the part of a bulk request that is submitted at once, and the deadlines of its writes run from
 //! then. If many requests began their windows together, those would miss their deadlines in the queue of the

@@ -148,7 +148,8 @@ pub(super) async fn read<S: Scanner>(
     limit: PageSize,
     splits: Vec<Split>,
 ) -> Result<(S::Page, Progress)> {
-    let starts_inline = scan.access.is_keyed();
+    // A read by keys is a live request, while a scan is background work.
+    let is_live = scan.access.is_keyed();
     let in_scan_order = !scan.scanner.takes_any_order();
     let mut reader = PageReader {
         grid,
@@ -167,12 +168,13 @@ pub(super) async fn read<S: Scanner>(
         filter: None,
     };
 
-    if starts_inline {
+    if is_live {
+        reader.grid.pacer().note_live_request(reader.grid.mono_us());
         reader.work(INLINE_STEPS, (INLINE_STEPS / OPEN_STEPS) as usize)?;
     }
     while !reader.is_done() {
         let grid = reader.grid.clone();
-        reader = in_slices(grid, reader, |reader, steps| {
+        reader = in_slices(grid, is_live, reader, |reader, steps| {
             reader.work(steps, usize::MAX).map(|()| reader.is_done())
         })
         .await?;
@@ -180,27 +182,37 @@ pub(super) async fn read<S: Scanner>(
 
     let grid = reader.grid.clone();
     let scan = reader.scan.clone();
-    let Finished { page, truncated_after } = scan.scanner.finish(&grid, mem::take(&mut reader.page)).await?;
+    let Finished { page, truncated_after } =
+        scan.scanner.finish(&grid, is_live, mem::take(&mut reader.page)).await?;
     Ok((page, reader.progress(truncated_after)?))
 }
 
-/// Runs up to [`SLICES_PER_PAGE`] time slices of `work` on a blocking thread. `work` gets the steps of a
-/// slice, and returns whether it is done.
+/// Runs up to [`SLICES_PER_PAGE`] time slices of `work` on a blocking thread. Unless it belongs to a live
+/// request, it ends early if it has to pause. `work` gets the steps of a slice, and returns whether it is done.
 pub(super) async fn in_slices<T: Send + 'static>(
     grid: Grid,
+    is_live: bool,
     mut state: T,
     work: fn(&mut T, u64) -> Result<bool>,
 ) -> Result<T> {
-    offload_with(&PERMITS, move || {
+    let (state, pause) = offload_with(&PERMITS, move || {
         for _ in 0..SLICES_PER_PAGE {
             if work(&mut state, SCAN_SLICE_STEPS)? {
                 break;
             }
-            grid.pacer().give_way();
+            if !is_live && let Some(pause) = grid.pacer().offer_core() {
+                return Ok((state, Some(pause)));
+            }
         }
-        Ok(state)
+        Ok((state, None))
     })
-    .await
+    .await?;
+
+    // The pause must not hold a permit, for which a short query may be waiting.
+    if let Some(pause) = pause {
+        tokio::time::sleep(pause).await;
+    }
+    Ok(state)
 }
 
 /// A page that is being filled.

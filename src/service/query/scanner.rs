@@ -81,10 +81,11 @@ pub(super) trait Scanner: Sized + Send + Sync + 'static {
         Ok(LaneMask::default())
     }
 
-    /// Completes a page that has been offered its last row.
+    /// Completes a page that has been offered its last row. For a live request, that never pauses.
     fn finish(
         &self,
         _: &Grid,
+        _is_live: bool,
         page: Self::Page,
     ) -> impl Future<Output = Result<Finished<Self::Page>>> + Send {
         ready(Ok(Finished { page, truncated_after: None }))

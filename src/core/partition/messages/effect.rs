@@ -186,7 +186,7 @@ pub struct ScoreTask {
     pub waiter: ScoreWaiter,
     /// Whether drift monitoring counts it. That is so for the first request of a write, unless the write is a dry
     /// run or history.
-    pub is_sampled: bool,
+    pub counts_for_drift: bool,
 }
 
 /// The kind of write that waits for a score, most urgent first. Each kind has its own queue for a model.

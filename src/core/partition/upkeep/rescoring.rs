@@ -140,7 +140,7 @@ impl Rescoring<'_> {
                 waiter: ScoreWaiter::Nobody,
                 // Monitoring samples live requests. For a `sync` binding, the write itself has made the live
                 // one.
-                is_sampled: binding.mode == Mode::Async && self.log.maintenance.rescoring.is_live(row),
+                counts_for_drift: binding.mode == Mode::Async && self.log.maintenance.rescoring.is_live(row),
             }));
             ticket
         });

@@ -72,7 +72,7 @@ impl WritePath<'_> {
                 key: op.request.key.clone(),
                 row: row.clone(),
                 waiter: if op.request.is_bulk { ScoreWaiter::BulkWrite } else { ScoreWaiter::Write },
-                is_sampled: op.policy.is_sampled && !is_fallback,
+                counts_for_drift: op.policy.is_sampled && !is_fallback,
             }));
             ticket
         });

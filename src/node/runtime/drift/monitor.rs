@@ -103,10 +103,10 @@ impl Monitors {
         self.0.store(Arc::new(monitors));
     }
 
-    /// Counts a live write, and decides whether it is sampled.
+    /// Counts a write, and decides whether it is sampled.
     #[inline]
     pub(in crate::runtime) fn draw(&self, task: &ScoreTask) -> Option<Arc<Drawn>> {
-        if !task.is_sampled {
+        if !task.counts_for_drift {
             return None;
         }
 

@@ -149,8 +149,11 @@ impl ShareMonitors {
 
     /// Counts a live write of a binding without rules, for the rates of labels.
     #[inline]
-    pub(in crate::runtime) fn scored(&self, ScoreTask { binding, map, row, is_sampled, .. }: &ScoreTask) {
-        if *is_sampled
+    pub(in crate::runtime) fn scored(
+        &self,
+        ScoreTask { binding, map, row, counts_for_drift, .. }: &ScoreTask,
+    ) {
+        if *counts_for_drift
             && !map.map.enrichment.labels.is_empty()
             && let Some(counters) = self.0.load().revisions.get(&(binding.id, binding.revision))
             && counters.plan.decider().is_none()

@@ -299,7 +299,7 @@ impl Driver {
                     handle.reads.push(read);
                 }
             }
-            Effect::Free(garbage) => shared.pool.run_later(move || drop(garbage)),
+            Effect::Free(garbage) => shared.free(garbage),
             Effect::Untimely(map, how) => shared.metrics.untimely_events(&map.name, how.name()).add(1),
             Effect::Incident(map, incident) => incidents::count(&shared.metrics, &map.name, &incident),
             Effect::Decided(decided) => {

@@ -96,6 +96,16 @@ impl ScoreQueue {
         self.model.rows_within(batch_us)
     }
 
+    /// Whether it may add a batch to a pool whose threads are all busy. The pool runs its batches in order, so
+    /// beside live requests, bulk writes have only one there.
+    fn has_room_on_pool(&self, shared: &Shared) -> bool {
+        if self.waiter == ScoreWaiter::BulkWrite && shared.pacer.has_live_requests() {
+            self.in_flight_us == 0
+        } else {
+            self.in_flight_us < IN_FLIGHT_US
+        }
+    }
+
     /// The expected duration of a batch. A model that is not measured yet may be slow.
     fn expected_us(&self, rows: usize) -> u64 {
         self.model.latency_us().map_or(IN_FLIGHT_US, |_| self.model.cost_us(rows))
@@ -124,7 +134,7 @@ impl Driver {
     /// The index of the most urgent queue that can begin a batch.
     pub(super) fn ready_queue(&self, shared: &Shared) -> Option<usize> {
         let ready = self.score_queues.iter().enumerate().filter(|(_, queue)| {
-            queue.requests.len() > 0 && (queue.in_flight_us < IN_FLIGHT_US || shared.pool.has_idle_thread())
+            queue.requests.len() > 0 && (queue.has_room_on_pool(shared) || shared.pool.has_idle_thread())
         });
         ready.min_by_key(|(_, queue)| queue.waiter).map(|(at, _)| at)
     }

@@ -158,7 +158,7 @@ impl StorageHandle {
     /// Asks a worker for a snapshot, and waits until it is taken. Until then, the same one would stay due.
     fn request_snapshot(&self, shared: &Shared, partition: PartitionId) {
         // The previous snapshot was a slice of background work. A purge asks for all of them in a row.
-        shared.pacer.give_way();
+        shared.pacer.give_way_blocking();
 
         let (answer, taken) = mpsc::channel();
         shared.post_background(partition, Message::Compact(partition, answer));

@@ -225,7 +225,7 @@ impl Forwarder {
     /// Sends queued batches, up to the limit of concurrent calls per node. Without a `timeout`, a call lasts
     /// long enough for its writes to get their scores.
     pub(in crate::pipeline) fn send(&mut self, acknowledged_below: u64, timeout: Option<Duration>) {
-        // The receiver's throttle uses this number to decide whether the client is writing in bulk.
+        // The receiver's throttle uses this number to decide whether this is a long batch.
         let writes = in_flight_len(self.under_way.len()).unwrap_or(self.new_writes);
 
         for (&node, outbox) in &mut self.nodes {

@@ -24,7 +24,10 @@ impl Trace {
             Effect::Explain(partition, ReasonsTask { ticket, map, binding, revision, record }) => {
                 self.add((partition, ticket, map, binding, revision, record.digest(0)));
             }
-            Effect::Score(partition, ScoreTask { ticket, binding, map, key, row, waiter, is_sampled }) => {
+            Effect::Score(
+                partition,
+                ScoreTask { ticket, binding, map, key, row, waiter, counts_for_drift },
+            ) => {
                 self.add((
                     partition,
                     ticket,
@@ -34,7 +37,7 @@ impl Trace {
                     key.packed(),
                     row,
                     *waiter as u8,
-                    is_sampled,
+                    counts_for_drift,
                 ));
                 self.add_view(map);
             }

@@ -298,11 +298,12 @@ impl Log {
     /// free the others.
     pub(crate) fn purge(&mut self, before: CatalogVersion, store: &Writer) -> Option<PurgedEntries> {
         // The last entry to be purged becomes the floor. Catalog versions do not decrease along the log.
-        let last_purged = self.last_where(|seq| Some(self.packed(seq)?.head()?.1 < before))?;
+        let last_purged = self.last_where(|seq| Some(self.packed(seq)?.head()?.1 < before));
+        let last_purged = last_purged.expect("a retained entry was packed or checked by this replica");
         if last_purged == self.floor.seq {
             return None;
         }
-        let entry = self.get(last_purged)?;
+        let entry = self.get(last_purged).expect("the entry was just read");
         self.floor_time = entry.time;
         self.floor = entry.position;
 
