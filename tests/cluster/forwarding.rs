@@ -379,8 +379,17 @@ async fn status_and_health_follow_a_node_that_fails_and_returns() {
 
     cluster.restart(2).await;
     cluster.wait_until_healthy().await;
-    let again = status(&cluster, 2).await;
-    assert_eq!(again.partitions.healthy, 13);
+    // The node now gets its primaries back, and a partition is not healthy during its hand-over.
+    let again = soon(async {
+        loop {
+            let again = status(&cluster, 2).await;
+            if again.partitions.healthy == 13 {
+                return again;
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    })
+    .await;
     assert_eq!(again.nodes.iter().map(|node| node.learners).sum::<u32>(), 0);
 }
 

@@ -51,11 +51,13 @@ async fn what_is_lost_answers_with_an_error_until_it_is_reset() {
     assert_eq!(error.class, Class::Unavailable, "{error}");
     assert!(error.message.contains("is lost"), "{error}");
     assert_eq!(map.size().await.unwrap_err().class, Class::Unavailable);
-    assert!(map.get::<Value>(kept[0]).await.unwrap().is_some());
+
+    // The other partitions may be moving to the restarted node, which can take longer than that timeout.
+    let patient = cluster.client(0).await;
+    assert!(patient.map("payments").await.unwrap().get::<Value>(kept[0]).await.unwrap().is_some());
 
     let count = lost(cluster.grid(0));
     let folder = tempfile::tempdir().unwrap();
-    let patient = cluster.client(0).await;
     assert!(patient.backup(folder.path(), drop).await.unwrap_err().to_string().contains("--skip-lost"));
     let summary = patient
         .backup_to(&BackupDirectory::create(folder.path()).await.unwrap(), None, true, drop)
