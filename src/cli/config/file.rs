@@ -82,7 +82,8 @@ pub struct NodeSection {
     /// the available memory (the smallest of physical memory, cgroup limits and `ulimit -v`).
     pub memory_limit: runtime::MemoryLimit,
     /// Number of workers. Each is a thread that serves connections, and writes to a share of the partitions.
-    /// The default is one for every eight cores if there are `seeds`, and otherwise one per core.
+    /// The default is one for every eight cores, rounded up, if there are `seeds`, and otherwise one per core.
+    /// Threads beyond the number of partitions only serve connections.
     pub workers: Option<usize>,
     /// Path of the audit log; by default `audit.log` in `data_dir`. If neither is set, there is no audit log.
     pub audit_file: Option<PathBuf>,
@@ -175,7 +176,7 @@ pub struct ScoringSection {
     /// The backend of models whose manifest names none: `native`, `ndarray`, or `wgpu` in a build with the
     /// feature `gpu`. By default `ndarray` for burn models and `native` for the others.
     pub backend: Option<String>,
-    /// Size of the thread pool for large batches; by default the number of cores minus one.
+    /// Number of scoring threads, which run large batches; by default the number of cores minus one.
     pub threads: Option<usize>,
     /// Estimated run time above which a batch runs in the thread pool instead of inline with other
     /// operations. Texts and images always do.

@@ -93,8 +93,8 @@ pub struct Loader {
     map: Map,
     load: Load<Put>,
     queue: Queue,
-    /// The rows so far, which tell whether the load is a bulk call. Its parts may be short even then: if its
-    /// rows are long, or arrive slowly.
+    input: LoadInput,
+    /// The number of rows so far.
     rows_pushed: usize,
     /// Counts the writes to each row, which tells them apart under one idempotency key.
     occurrences: Occurrences,
@@ -116,6 +116,7 @@ impl Loader {
             map,
             load,
             queue: Queue::default(),
+            input,
             rows_pushed: 0,
             has_outage: false,
             occurrences: Occurrences::default(),
@@ -217,6 +218,12 @@ impl Loader {
         self.queue.pushed.push_back(Entry { position, key, verb, occurrence });
         self.rows_pushed += 1;
         Ok(())
+    }
+
+    /// Whether the load is a bulk call. That of a file or a stream always is. Rows from memory may be the live
+    /// requests of an application, so they are judged by their number, over all parts.
+    fn is_bulk(&self) -> bool {
+        !matches!(self.input, LoadInput::Rows) || is_bulk_call(self.rows_pushed)
     }
 
     /// Counts a write, and returns the number of earlier ones to the same row; 0 without an idempotency key.
@@ -378,7 +385,7 @@ impl Loader {
         let rows = Vec::from_iter(
             batch.iter().map(|attempt| (self.load.key(attempt), part[attempt.row].verb.row())),
         );
-        let ranks = self.map.ranks(&rows, is_bulk_call(self.rows_pushed)).await;
+        let ranks = self.map.ranks(&rows, self.is_bulk()).await;
         Some((batch, ranks))
     }
 
@@ -393,7 +400,7 @@ impl Loader {
                 entry.occurrence,
             )
         }));
-        self.map.put_answers(self.map.call_each(&ops, is_bulk_call(self.rows_pushed)).await).await
+        self.map.put_answers(self.map.call_each(&ops, self.is_bulk()).await).await
     }
 
     /// Counts the final result of a row for the report, and turns it into an answer.
