@@ -178,6 +178,9 @@ families! {
     throttled_batches(queue): Counter = "embergrid_throttled_batches_total",
         "Long batches of writes that were queued, because the `workers` or the `score_pool` were \
          congested.";
+    background_paused(): TimeCounter = "embergrid_background_paused_seconds_total",
+        "Time for which background work has paused for live requests, summed over all jobs, scans, backups and \
+         bulk calls.";
     worker_busy(worker): TimeCounter = "embergrid_worker_busy_seconds_total",
         "Time for which the thread of each `worker` was not waiting for work. At a rate near 1 it is saturated, \
          and more `node.workers` would help.";

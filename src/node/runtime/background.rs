@@ -15,7 +15,11 @@
 //! A low priority for its threads would be simpler. But background work takes locks that the workers need, and
 //! on a busy machine it would then hold them for a long time.
 
-use std::{thread, time::Duration};
+use std::{
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
+    thread,
+    time::Duration,
+};
 
 use parking_lot::Mutex;
 
@@ -46,6 +50,8 @@ pub struct Pacer {
     taken_core: Recent<PAUSES_FOR_US>,
     /// The time at which the last slice that waits may begin.
     last_slice_us: Mutex<u64>,
+    /// The sum of all pauses so far.
+    paused_us: AtomicU64,
 }
 
 impl Pacer {
@@ -56,6 +62,7 @@ impl Pacer {
             request_for_pauses: Recent::default(),
             taken_core: Recent::default(),
             last_slice_us: Mutex::new(0),
+            paused_us: AtomicU64::new(0),
         }
     }
 
@@ -106,7 +113,13 @@ impl Pacer {
         let mut last_slice_us = self.last_slice_us.lock();
         let pause_us = (last_slice_us.saturating_sub(ended_us) + SLICE_INTERVAL_US).min(MAX_PAUSE_US);
         *last_slice_us = ended_us + pause_us;
+        self.paused_us.fetch_add(pause_us, Relaxed);
         Some(Duration::from_micros(pause_us))
+    }
+
+    /// The sum of all pauses so far.
+    pub(super) fn paused(&self) -> Duration {
+        Duration::from_micros(self.paused_us.load(Relaxed))
     }
 }
 
@@ -141,6 +154,7 @@ mod tests {
         assert_eq!(pause_us(&pacer, 102_000, 100), Some(SLICE_INTERVAL_US));
         assert_eq!(pause_us(&pacer, 110_000, 1), Some(SLICE_INTERVAL_US));
         assert_eq!(pause_us(&pacer, 100_000 + PAUSES_FOR_US, 100), None);
+        assert_eq!(pacer.paused(), Duration::from_micros(2 * SLICE_INTERVAL_US));
     }
 
     #[test]

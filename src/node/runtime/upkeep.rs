@@ -78,6 +78,7 @@ pub(super) async fn every_second(grid: Grid) {
         shared.metrics.unavailable_models().set(grid.unavailable_models().len() as u64);
         shared.metrics.subscriptions().set(shared.subscribers.len() as u64);
         shared.metrics.sessions().set(grid.inner.sessions.len() as u64);
+        shared.metrics.background_paused().mirror(shared.pacer.paused());
         for (number, thread) in shared.worker_threads.iter().enumerate() {
             // Each of these runtimes has a single thread, with the index 0.
             let busy = thread.metrics().worker_total_busy_duration(0);

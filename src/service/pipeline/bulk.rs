@@ -179,7 +179,14 @@ impl Bulk {
 
     /// The deadline of a write runs from the start of its window, so a slow model gets short windows.
     fn max_writes(&self) -> usize {
-        self.service.grid.writes_within_deadline(&self.map).min(Self::WINDOW)
+        let grid = &self.service.grid;
+        let mut writes = grid.writes_within_deadline(&self.map);
+
+        // The scores of live writes go first, and use up a part of that deadline.
+        if self.is_bulk && grid.must_give_way() {
+            writes = writes.div_ceil(2);
+        }
+        writes.min(Self::WINDOW)
     }
 
     /// Waits until the throttle admits the window, if it is a long batch of writes and the node is congested.

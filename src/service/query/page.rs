@@ -57,6 +57,9 @@ const MAX_PARTITION_STEPS: u64 = 64 * SLICE_STEPS;
 /// The steps after which the cost of a partition's rows is known well enough. The first rows cost more,
 /// because they create the groups.
 const TRIAL_STEPS: u64 = 4 * SLICE_STEPS;
+/// The time after which a page of a scan no longer pauses for live requests, in microseconds. The node that has
+/// asked for the page waits only ten seconds, and many scans at once would use those up.
+const PAUSES_FOR_US: u64 = 1_000_000;
 /// The cost of opening a cursor, in steps. It is charged once for the cursor, and again for each of its rows.
 const OPEN_STEPS: u64 = 100;
 /// The steps that a point read takes on the caller's thread. Some hundred rows are not worth a thread switch.
@@ -150,6 +153,9 @@ pub(super) async fn read<S: Scanner>(
 ) -> Result<(S::Page, Progress)> {
     // A read by keys is a live request, while a scan is background work.
     let is_live = scan.access.is_keyed();
+    let now_us = grid.mono_us();
+    let pauses_until_us = if is_live { 0 } else { now_us + PAUSES_FOR_US };
+
     let in_scan_order = !scan.scanner.takes_any_order();
     let mut reader = PageReader {
         grid,
@@ -169,12 +175,12 @@ pub(super) async fn read<S: Scanner>(
     };
 
     if is_live {
-        reader.grid.pacer().note_live_request(reader.grid.mono_us());
+        reader.grid.pacer().note_live_request(now_us);
         reader.work(INLINE_STEPS, (INLINE_STEPS / OPEN_STEPS) as usize)?;
     }
     while !reader.is_done() {
         let grid = reader.grid.clone();
-        reader = in_slices(grid, is_live, reader, |reader, steps| {
+        reader = in_slices(grid, pauses_until_us, reader, |reader, steps| {
             reader.work(steps, usize::MAX).map(|()| reader.is_done())
         })
         .await?;
@@ -183,15 +189,16 @@ pub(super) async fn read<S: Scanner>(
     let grid = reader.grid.clone();
     let scan = reader.scan.clone();
     let Finished { page, truncated_after } =
-        scan.scanner.finish(&grid, is_live, mem::take(&mut reader.page)).await?;
+        scan.scanner.finish(&grid, pauses_until_us, mem::take(&mut reader.page)).await?;
     Ok((page, reader.progress(truncated_after)?))
 }
 
-/// Runs up to [`SLICES_PER_PAGE`] time slices of `work` on a blocking thread. Unless it belongs to a live
-/// request, it ends early if it has to pause. `work` gets the steps of a slice, and returns whether it is done.
+/// Runs up to [`SLICES_PER_PAGE`] time slices of `work` on a blocking thread. Until `pauses_until_us` on
+/// the monotonic clock, it gives way to live requests, and ends early after a pause. `work` gets the steps of a
+/// slice, and returns whether it is done.
 pub(super) async fn in_slices<T: Send + 'static>(
     grid: Grid,
-    is_live: bool,
+    pauses_until_us: u64,
     mut state: T,
     work: fn(&mut T, u64) -> Result<bool>,
 ) -> Result<T> {
@@ -200,7 +207,9 @@ pub(super) async fn in_slices<T: Send + 'static>(
             if work(&mut state, SCAN_SLICE_STEPS)? {
                 break;
             }
-            if !is_live && let Some(pause) = grid.pacer().offer_core() {
+            if grid.mono_us() < pauses_until_us
+                && let Some(pause) = grid.pacer().offer_core()
+            {
                 return Ok((state, Some(pause)));
             }
         }

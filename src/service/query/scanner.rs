@@ -81,11 +81,12 @@ pub(super) trait Scanner: Sized + Send + Sync + 'static {
         Ok(LaneMask::default())
     }
 
-    /// Completes a page that has been offered its last row. For a live request, that never pauses.
+    /// Completes a page that has been offered its last row. Until the given time on the monotonic clock, long
+    /// work on it pauses for live requests.
     fn finish(
         &self,
         _: &Grid,
-        _is_live: bool,
+        _pauses_until_us: u64,
         page: Self::Page,
     ) -> impl Future<Output = Result<Finished<Self::Page>>> + Send {
         ready(Ok(Finished { page, truncated_after: None }))

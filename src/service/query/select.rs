@@ -172,7 +172,12 @@ impl Scanner for SelectScanner {
         self.plan.add_batch(&mut page.partial, batch)
     }
 
-    async fn finish(&self, grid: &Grid, is_live: bool, page: SelectPage) -> Result<Finished<SelectPage>> {
+    async fn finish(
+        &self,
+        grid: &Grid,
+        pauses_until_us: u64,
+        page: SelectPage,
+    ) -> Result<Finished<SelectPage>> {
         if page.candidates.is_empty() {
             return Ok(Finished { page, truncated_after: None });
         }
@@ -199,7 +204,7 @@ impl Scanner for SelectScanner {
         let mut scored = ScoredRows { plan: self.plan.clone(), partial: page.partial, rest };
         scored.work(INLINE_STEPS)?;
         while !scored.is_done() {
-            scored = in_slices(grid.clone(), is_live, scored, ScoredRows::work).await?;
+            scored = in_slices(grid.clone(), pauses_until_us, scored, ScoredRows::work).await?;
         }
 
         let added = &records[..records.len() - scored.rest.len()];
