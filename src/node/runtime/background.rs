@@ -1,8 +1,8 @@
 //! The rule by which background work gives way to live requests.
 //!
 //! *Background work* is work on many rows, where nobody waits for a single one: jobs, scans, snapshots, backups,
-//! purges, and the bulk calls of clients. Every other request is *live*, and its latency matters. The node cannot preempt
-//! running work, and the operating system preempts it only after milliseconds. So:
+//! purges, and the bulk calls of clients. Every other request is *live*, and its latency matters. The node cannot
+//! preempt running work, and the operating system preempts it only after milliseconds. So:
 //!
 //! - Background work runs in short slices, and offers its core to other threads after each. The slice of a
 //!   snapshot is one partition.
@@ -44,7 +44,7 @@ pub struct Pacer {
     clock: Clock,
     /// A live request has arrived, as a reason for short batches.
     request_for_batches: Recent<SHORT_BATCHES_FOR_US>,
-    /// The same event as a reason to pause, which it is for a shorter time.
+    /// A live request has arrived, as a reason to pause. That lasts for a shorter time.
     request_for_pauses: Recent<PAUSES_FOR_US>,
     /// Another thread has taken a core that background work has offered.
     taken_core: Recent<PAUSES_FOR_US>,
