@@ -120,6 +120,15 @@ impl Writer {
         Some(RowPrefetch::new(self.tables.get(&map)?, self.hash(key)))
     }
 
+    /// Prefetches some new versions of rows, and the stored rows that they will replace.
+    pub(crate) fn prefetch_replacements<'a>(&self, rows: impl Iterator<Item = (MapId, &'a Record)>) {
+        let (maps, records): (Vec<_>, Vec<_>) = rows.unzip();
+        Record::prefetch(&records);
+
+        let stored = maps.iter().zip(&records).filter_map(|(map, row)| self.row_prefetch(*map, row.key()));
+        RowPrefetch::prefetch_all(&Vec::from_iter(stored));
+    }
+
     /// Prefetches the lease, which every request checks.
     pub(crate) fn prefetch_lease(&self) {
         prefetch_value(&*self.lease);

@@ -45,6 +45,10 @@ impl WritePath<'_> {
 
         let log = &self.log;
         let map = known.map.id;
+
+        // The job has read and computed the rows on another thread, so they are not in this core's cache.
+        log.state.store.prefetch_replacements(batch.iter().map(|amendment| (map, &amendment.after)));
+
         let mut stored = BatchChanges::default();
         let mut outgoing = Vec::new();
         let mut locked = 0;

@@ -30,7 +30,7 @@ use super::{
 };
 use crate::{
     partition::{limits::Limits, view::Cutover},
-    store::Writer,
+    store::{PREFETCH_BATCH, Writer},
 };
 
 /// One replica's copy of the partition. The store, the log and the sessions are as of the last committed
@@ -178,6 +178,12 @@ impl ReplicaState {
         debug_assert_eq!(entry.position.seq.0, self.log.last().seq.0 + 1, "entries are applied in order");
         if let Some(Change::Catalog(cutover)) = entry.changes.first() {
             self.follow_backups(cutover);
+        }
+
+        // The worker prefetches only the first row of an entry, but that of a job has hundreds.
+        if entry.changes.len() >= PREFETCH_BATCH {
+            let rows = entry.changes.iter().filter_map(Change::row);
+            self.store.prefetch_replacements(rows.filter_map(|(map, _, new)| Some((map, new?))));
         }
         self.log.push(entry);
 
