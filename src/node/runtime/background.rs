@@ -4,10 +4,10 @@
 //! purges, and the bulk calls of clients. Every other request is *live*, and its latency matters. The node cannot
 //! preempt running work, and the operating system preempts it only after milliseconds. So:
 //!
-//! - Background work runs in short slices, and offers its core to other threads after each. The slice of a
-//!   snapshot is one partition.
-//! - While the node serves live requests, the batches that background work hands to the workers are short too.
-//!   On an idle node they are long, because those cost less for each row.
+//! - Background work runs in short slices. The slice of a snapshot is one partition.
+//! - While the node serves live requests, background work offers its core to other threads after each slice, and
+//!   the batches that it hands to the workers are short too. On an idle node they are long, because those cost
+//!   less for each row.
 //! - If another thread takes the offered core, cores are scarce. While live requests keep arriving, all
 //!   background work of the node then shares one slice every few milliseconds. On a machine with idle
 //!   cores it never pauses, so it keeps its speed there.
@@ -78,8 +78,12 @@ impl Pacer {
     }
 
     /// Ends a slice of background work, and offers this thread's core to other threads. Returns the time for
-    /// which the work has to pause, if it does.
+    /// which the work has to pause, if it does. Without live requests, it keeps the core.
     pub fn offer_core(&self) -> Option<Duration> {
+        if !self.has_live_requests() {
+            return None;
+        }
+
         let began_us = self.clock.mono_us();
         thread::yield_now();
         self.pause_after_yield(began_us, self.clock.mono_us())

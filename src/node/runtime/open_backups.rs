@@ -153,7 +153,7 @@ impl Grid {
         let ReadPage { cut, partition, pass, cursor } = *request;
         if let Some(answer) = cursor.and_then(|cursor| self.inner.open_backups.page(cut, cursor)) {
             // A block is one slice of background work, which includes its way into the backup's file.
-            if matches!(answer, (Page::Block(_), _)) && self.pacer().has_live_requests() {
+            if matches!(answer, (Page::Block(_), _)) {
                 self.pacer().give_way().await;
             }
             return Ok(answer);
