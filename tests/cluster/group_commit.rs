@@ -3,6 +3,7 @@
 use std::{future::poll_fn, sync::mpsc};
 
 use embergrid_api::report::slow_writes::WriteStage;
+use embergrid_client::{LoadInput, LoadOptions, LoadValue, Loader};
 use embergrid_core::partition::{Op, PutMode, ReplyTo, Request};
 use embergrid_node::runtime::Options;
 use embergrid_types::Key;
@@ -127,4 +128,22 @@ async fn a_query_by_key_is_a_live_request_and_a_scan_is_not() {
         }
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_load_of_a_stream_is_not_live_however_short_it_is() {
+    let cluster = Cluster::found_with(1, Options { backup_count: 0, ..options() }).await;
+    let client = cluster.client(0).await;
+    client.create_map("payments", Some(PAYMENTS)).await.unwrap();
+    let map = client.map("payments").await.unwrap();
+    let row = map.pack(&json!({"amount": 1.0, "country": "DE"})).unwrap();
+
+    let plan = map.description().plan_load(LoadOptions::default()).unwrap();
+    let mut loader = Loader::new(map.clone(), plan, LoadInput::Stream);
+    loader.push(1, Key::from(7), LoadValue::Row(row)).unwrap();
+    loader.close();
+    let answers = soon(loader.send()).await.unwrap().unwrap();
+
+    assert!(answers[0].result.is_ok());
+    assert!(!cluster.grid(0).pacer().has_live_requests());
 }

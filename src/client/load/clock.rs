@@ -29,12 +29,13 @@ pub(super) struct ClusterClock {
 }
 
 impl ClusterClock {
-    /// Asks the node of a packed row for the time; none if it does not answer, or does not know.
-    pub(super) async fn read(map: &Map, key: &Key, row: &[u8]) -> Option<Self> {
+    /// Asks the node of a packed row for the time; none if it does not answer, or does not know. `is_bulk`
+    /// says whether the row belongs to a bulk call.
+    pub(super) async fn read(map: &Map, key: &Key, row: &[u8], is_bulk: bool) -> Option<Self> {
         // `Locate` changes nothing, and its answer carries the node's time. The 0 is the occurrence, which
         // only matters for writes.
         let locate = Verb::Locate(v1::LocateOp { value: Bytes::copy_from_slice(row) });
-        let mut answers = timeout(MAX_WAIT, map.call_each(&[(key, &locate, 0)], false)).await.ok()?;
+        let mut answers = timeout(MAX_WAIT, map.call_each(&[(key, &locate, 0)], is_bulk)).await.ok()?;
 
         match answers.pop()? {
             Ok(Answer::Located(located)) if located.cluster_time_us != 0 => {

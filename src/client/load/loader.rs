@@ -362,7 +362,7 @@ impl Loader {
         if !self.load.plan().needs_batch_times() || self.has_outage {
             return None;
         }
-        ClusterClock::read(&self.map, self.load.key(first), part[first.row].verb.row()).await
+        ClusterClock::read(&self.map, self.load.key(first), part[first.row].verb.row(), self.is_bulk()).await
     }
 
     /// Whether the next batch is ordered. In an outage it is not, because each of these short batches would

@@ -40,6 +40,17 @@ class ConcurrencyTest extends ProxiedTest {
     }
 
     @Test
+    void aBacklogOfSingleCallsNeverBecomesABulkCall() {
+        AsyncGridMap map = proxied().async();
+        CompletableFuture<Void> release = proxy.hold();
+        var calls = IntStream.range(0, 2_500).mapToObj(id -> map.put(Key.of(id), new Counter(id))).toList();
+        release.complete(null);
+        calls.forEach(CompletableFuture::join);
+        List<Integer> lengths = proxy.requests().stream().map(Proxy.Request::rows).toList();
+        assertTrue(lengths.stream().allMatch(rows -> rows < 1_000), lengths.toString());
+    }
+
+    @Test
     void threadsThatWriteOneKeyEachGetAnotherAnswer() {
         Set<Long> sums = ConcurrentHashMap.newKeySet();
         Wait.forThreads(20, _ -> IntStream.range(0, 10).forEach(_ -> sums.add(direct.invoke(ONE, "counter", 1).value(long.class))));
