@@ -27,13 +27,18 @@ class ConcurrencyTest extends ProxiedTest {
         });
     }
 
-    @Test
-    void concurrentCallsShareRequestsAndGetTheirOwnAnswers() {
+    /** Makes single puts while the proxy holds the requests back, so that they pile up, and waits for their answers. */
+    private void putBehindHeldRequests(int rows) {
         AsyncGridMap map = proxied().async();
         CompletableFuture<Void> release = proxy.hold();
-        var calls = IntStream.range(0, 200).mapToObj(id -> map.put(Key.of(id), new Counter(id))).toList();
+        var calls = IntStream.range(0, rows).mapToObj(id -> map.put(Key.of(id), new Counter(id))).toList();
         release.complete(null);
         calls.forEach(CompletableFuture::join);
+    }
+
+    @Test
+    void concurrentCallsShareRequestsAndGetTheirOwnAnswers() {
+        putBehindHeldRequests(200);
         // At most 16 requests are in flight, and one more takes the rest.
         assertTrue(proxy.requests().size() <= 17, proxy.requests().size() + " requests");
         Wait.forThreads(50, id -> assertEquals(id, stored(Key.of(id))));
@@ -41,11 +46,7 @@ class ConcurrencyTest extends ProxiedTest {
 
     @Test
     void aBacklogOfSingleCallsNeverBecomesABulkCall() {
-        AsyncGridMap map = proxied().async();
-        CompletableFuture<Void> release = proxy.hold();
-        var calls = IntStream.range(0, 2_500).mapToObj(id -> map.put(Key.of(id), new Counter(id))).toList();
-        release.complete(null);
-        calls.forEach(CompletableFuture::join);
+        putBehindHeldRequests(2_500);
         List<Integer> lengths = proxy.requests().stream().map(Proxy.Request::rows).toList();
         assertTrue(lengths.stream().allMatch(rows -> rows < 1_000), lengths.toString());
     }
