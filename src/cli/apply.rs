@@ -24,8 +24,8 @@ use crate::{command_env::CommandEnv, failure::Result, output::Output};
 ///
 /// A file holds any number of resources as `[KIND.NAME]`; schema files and binding files are accepted too.
 /// All are checked first, and applied in the order of their dependencies. Resources that the files leave out
-/// stay as they are. No row or column is dropped, but a new or shorter `max_idle` lets stored rows expire.
-/// The access token of a new user is printed once.
+/// stay as they are. No row is deleted, and no column is dropped without `--drop`, but a new or shorter
+/// `max_idle` lets stored rows expire. The access token of a new user is printed once.
 ///
 /// Files are applied as written: an old output of `get` moves aliases back and creates deleted users again.
 /// Check with `--dry-run`.
@@ -40,11 +40,16 @@ pub(super) struct Apply {
     /// nothing.
     #[arg(long)]
     dry_run: bool,
-    /// Accept a change after which a binding cannot be rolled back or another model version fills a vector
-    /// column, the conversion of a map with rows between state and events, and a source that reads records
-    /// again although they may then count twice in rolling features.
+    /// Accept the redefinition of a feature, a lookup or a computed column, whose stored values are then
+    /// computed again. Also accept a change after which a binding cannot be rolled back or another model
+    /// version fills a vector column, the conversion of a map with rows between state and events, and a
+    /// source that reads records again although they may then count twice in rolling features.
     #[arg(long)]
     force: bool,
+    /// Drop a column, a feature or a score with its stored values. The files must define its map without it,
+    /// or with another definition of it. Repeat it for more.
+    #[arg(long, value_name = "MAP.COLUMN")]
+    drop: Vec<String>,
 }
 
 impl Apply {
@@ -60,6 +65,7 @@ impl Apply {
             documents: sources,
             dry_run: self.dry_run,
             force: self.force,
+            drop: self.drop.clone(),
             ..Default::default()
         };
         let applied = env.connect().await?.call(request).await?.applied;

@@ -67,12 +67,15 @@ impl Score {
     /// `schema` is that of the score, or a later one.
     pub(super) fn new(mut wire: v1::Score, binding: Arc<Binding>, schema: Arc<Schema>) -> Result<Self> {
         if wire.schema != schema.id().0 {
-            // The values name their columns by index in an earlier schema. Columns may have been inserted
-            // since.
-            let indexes = Vec::from_iter(schema.columns_at(SchemaId(wire.schema)).map(|(index, _)| index));
-            for value in &mut wire.values {
+            // The values name their columns by index in an earlier schema. Columns may have been inserted or
+            // dropped since.
+            let indexes: Vec<_> = schema.indices_of(SchemaId(wire.schema)).collect();
+            for mut value in std::mem::take(&mut wire.values) {
                 let unknown = || Error::internal("a score is for a column that its schema lacks");
-                value.column = *indexes.get(value.column as usize).ok_or_else(unknown)? as u32;
+                if let Some(index) = indexes.get(value.column as usize).ok_or_else(unknown)? {
+                    value.column = *index as u32;
+                    wire.values.push(value);
+                }
             }
         }
         Ok(Score { binding, model_version: wire.model_version, values: wire.values, schema })
@@ -188,7 +191,7 @@ mod tests {
             Vec::from_iter(names.iter().map(|name| Column::new(*name, Kind::F64).nullable()))
         };
         let first = Schema::new(SchemaId(1), columns(&["x", "y"])).unwrap();
-        let second = first.evolve(SchemaId(2), columns(&["x", "new", "y"])).unwrap();
+        let second = first.evolve(SchemaId(2), columns(&["x", "new", "y"]), &[]).unwrap();
         let values = vec![v1::ScoreValue { column: 1, value: Some(Value::F64(0.5)) }];
         let wire = v1::Score { values, schema: 1, ..Default::default() };
         let score = Score::new(wire, Arc::new(Binding::deleted(1, "m")), Arc::new(second)).unwrap();

@@ -432,6 +432,8 @@ fn is_metadata(command: &Command) -> bool {
         | Command::ResetLost { .. }
         | Command::Resolve(_)
         | Command::ResetTime
+        | Command::Freeze { .. }
+        | Command::Unfreeze { .. }
         | Command::StartJob(_)
         | Command::BeginPurge { .. }
         | Command::EnforcePurge(_)

@@ -19,7 +19,7 @@ use crate::{
         forget,
         jobs::tally,
         replication,
-        resources::trial,
+        resources::{recreation, trial},
         status::{memory, rates::RecentTraffic},
     },
     flow_control::limits::Limits,
@@ -131,6 +131,7 @@ fn serve_peers(Service { grid, limits, scans, traffic, audit_files, throttle, tr
     guards::serve(grid, net);
     tally::serve(grid, net);
     trial::serve(grid, net);
+    recreation::serve(grid, net);
     backup::serve(grid, net);
     replication::serve(grid, net);
     revision_sweep::serve(grid, net);

@@ -49,8 +49,10 @@ fn names_that_are_not_there_come_with_the_nearest() {
     assert!(refusal.to_string().contains("mean_radius"), "{refusal}");
     let refusal = node.run(&["model", "show", "breast-cancr"]).refusal(1);
     assert!(refusal.to_string().contains("breast-cancer"), "{refusal}");
-    let conflict = node.run(&["map", "create", "screening", "--plain"]).refusal(1);
-    assert_eq!(conflict["class"], "conflict");
+
+    // The map is empty, so only its binding keeps it from becoming plain.
+    let refusal = node.run(&["map", "create", "screening", "--plain"]).refusal(1);
+    assert!(refusal.to_string().contains("binding"), "{refusal}");
 }
 
 #[test]

@@ -147,7 +147,9 @@ context = { lookups = [{ name = "shown", map = "photos", key = "item", columns =
         assert_says(apply(&node, dir.path(), &text).refusal(1), says);
     }
 
+    // A map with a row cannot begin to store the column.
     apply(&node, dir.path(), MAP).json();
+    node.run(&["map", "put", "photos", "1", r#"{"note": "a cat"}"#]).json();
     let stored = MAP.replace("stored = false", "nullable = true");
     assert_says(apply(&node, dir.path(), &stored).refusal(1), "the column `photo` is not stored");
 }

@@ -99,6 +99,8 @@ async fn a_map_that_is_not_there_is_named_with_its_nearest() {
     let error = client.map("paymnts").await.unwrap_err();
     assert_eq!((error.class, error.hint.as_deref()), (Class::NotFound, Some("did you mean `payments`?")));
 
+    // An empty map would take any definition.
+    map.set(1, &json!({ "amount": 1.0, "country": "DE" })).await.unwrap();
     let different = node::PAYMENTS.replace("\"country\", type = \"str\"", "\"country\", type = \"i64\"");
     assert_eq!(client.create_map("payments", Some(&different)).await.unwrap_err().class, Class::Conflict);
     let error = client.create_map("other", Some(node::PAYMENTS)).await.unwrap_err();

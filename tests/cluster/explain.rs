@@ -10,6 +10,7 @@ use embergrid_types::Class;
 use serde_json::json;
 
 use crate::{
+    alterations::apply,
     jobs_failover::over,
     nodes::Cluster,
     requests::json_of,
@@ -189,6 +190,29 @@ async fn a_row_is_explained_by_a_retired_input() {
         client.create_map_with("points", Some(DECIDED_SCHEMA), true).await.unwrap().changes.concat();
     assert!(changes.contains("cannot be rolled back to revision 1"), "{changes}");
     assert_eq!(map.explain(1, None).await.unwrap().rows[0].values[1], json!(6.0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_explanation_says_that_an_input_was_redefined_or_dropped() {
+    let cluster = Cluster::found(1).await;
+    let client = cluster.client(0).await;
+    let map = decided(&client).await;
+    client.apply_binding(&(binding(1, "twice") + RULES)).await.unwrap();
+    let schema = DECIDED_SCHEMA.replace("format = 1", "[map.points]");
+
+    // The model gives the same score for the new value, so only the redefinition tells that it is another.
+    let changes = apply(&client, &(schema.clone() + &TWICE.replace('2', "3")), &[], true).await.unwrap();
+    assert!(changes.contains("training-serving skew"), "{changes}");
+    let row: serde_json::Value = map.get(1).await.unwrap().unwrap();
+    assert_eq!((&row["twice"], &row["y"], &row["decision"]), (&json!(9.0), &json!(14.0), &json!("decline")));
+    assert!(map.explain(1, None).await.unwrap_err().message.contains("`twice` has been redefined"));
+
+    map.set(2, &point()).await.unwrap();
+    assert_eq!(map.explain(2, None).await.unwrap().rows[0].values[1], json!(9.0));
+    client.apply_binding(&(binding(1, "x") + RULES)).await.unwrap();
+    apply(&client, &schema, &["points.twice"], true).await.unwrap();
+    let error = map.explain(2, None).await.unwrap_err();
+    assert!(error.message.contains("no longer fits the map") && error.message.contains("`twice`"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

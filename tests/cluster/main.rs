@@ -5,6 +5,7 @@
 
 mod access;
 mod activity;
+mod alterations;
 mod backends;
 mod backup;
 mod backup_cut;

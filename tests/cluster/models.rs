@@ -19,7 +19,7 @@ fn schema(patient: &Value) -> Schema {
     use embergrid_base::row::{Column, Kind};
     let numbers = patient.as_object().unwrap().iter().rev().filter(|(_, value)| value.is_number());
     let columns: Vec<_> = numbers.map(|(name, _)| Column::new(name.clone(), Kind::F64).nullable()).collect();
-    Schema::new(SchemaId(1), columns[5..].to_vec()).unwrap().evolve(SchemaId(4), columns).unwrap()
+    Schema::new(SchemaId(1), columns[5..].to_vec()).unwrap().evolve(SchemaId(4), columns, &[]).unwrap()
 }
 
 fn pack(schema: &Schema, patient: &Value) -> Vec<u8> {

@@ -119,6 +119,17 @@ pub(crate) fn deploy(version: u32) -> Command {
     Command::AddModel { version: model(version), alias: None, at: Default::default(), by: None, force: false }
 }
 
+/// The schema with which a map was created, as a client has it that never hears of a change.
+pub(crate) fn first_schema(schema: &Schema) -> Arc<Schema> {
+    let id = schema.history().ids()[0];
+    let stored = |column: &Column| {
+        let mut stored = column.clone();
+        stored.kind = column.kind_at(id);
+        stored
+    };
+    Arc::new(Schema::new(id, schema.history().columns_at(id).map(stored).collect()).unwrap())
+}
+
 fn feature_map(name: &str) -> MapFile {
     let mut columns = vec![Column::new("amount", Kind::I64)];
     match name {

@@ -25,10 +25,15 @@ pub struct Apply {
     /// Fails with a conflict if one of the resources exists.
     #[serde(default)]
     pub create_only: bool,
-    /// Accepts a change after which a binding cannot be rolled back or another model version fills a vector
-    /// column, and a source that reads records again although they may then count twice in rolling features.
+    /// Accepts the redefinition of a feature, a lookup or a computed column, a change after which a binding
+    /// cannot be rolled back or another model version fills a vector column, and a source that reads records
+    /// again although they may then count twice in rolling features.
     #[serde(default)]
     pub force: bool,
+    /// The columns, features and scores to drop with their stored values, each as `MAP.COLUMN`. The documents
+    /// must define the map without the column, or with another definition of it.
+    #[serde(default)]
+    pub drop: Vec<String>,
     /// The one resource that the documents must define.
     #[schemars(skip)]
     pub target: Option<Target>,

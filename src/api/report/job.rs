@@ -114,6 +114,8 @@ pub enum JobKind {
     Backtest,
     /// Computes added columns, or replays history.
     Backfill,
+    /// Frees the memory of dropped columns.
+    Compaction,
     /// Runs a SQL update or a processor.
     Update,
     /// Replaces live windows.

@@ -30,7 +30,7 @@ use super::{
 pub const MAX_DEADLINE_MS: u64 = 60_000;
 
 /// Ties a model to a map: when a row is written, the model scores it, and the scores are stored in the row.
-/// Rules may turn them into a decision.
+/// Rules may turn them into a decision. The columns that it writes are added to the map if that lacks them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BindingSpec {
@@ -48,9 +48,10 @@ pub struct BindingSpec {
     /// bindings, this is added to their time.
     #[serde(default = "default_deadline_ms")]
     pub deadline_ms: u64,
-    /// The treatment of a write whose score is late.
-    #[serde(default)]
-    pub on_deadline: OnDeadline,
+    /// The treatment of a write whose score is late. The default is `store_unscored` if the map has windows,
+    /// which have counted the row by then, and `reject` otherwise.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub on_deadline: Option<OnDeadline>,
     /// The treatment of NaN in a feature.
     #[serde(default)]
     pub nan: Nan,
@@ -211,11 +212,10 @@ pub enum Mode {
 }
 
 /// The treatment of a write whose score is late.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum OnDeadline {
     /// The write is refused.
-    #[default]
     Reject,
     /// The row is stored, marked as unscored, and scored later.
     StoreUnscored,
@@ -332,7 +332,7 @@ malignant = "probabilities.malignant"
                 rollout: None,
                 mode: Mode::Sync,
                 deadline_ms: 50,
-                on_deadline: OnDeadline::StoreUnscored,
+                on_deadline: Some(OnDeadline::StoreUnscored),
                 nan: Nan::Reject,
                 features: [("mean_texture".to_owned(), "coalesce(mean_texture, 19.3)".to_owned())].into(),
                 outputs: [("malignant".to_owned(), "probabilities.malignant".to_owned())].into(),

@@ -82,7 +82,7 @@ pub struct LookupSpec {
     pub map: String,
     /// The key in the other map: a column or an SQL expression. A null key finds nothing.
     pub key: String,
-    /// The columns to copy, each as `NAME_COLUMN`. An existing lookup can only gain columns.
+    /// The columns to copy, each as `NAME_COLUMN`. To remove one, drop its copy.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub columns: Vec<String>,
     /// Whether the rows of the other map never change, so that a backfill may give their values to old rows.

@@ -157,6 +157,7 @@ impl FeatureSpec {
                 window_ms,
                 is_retired: false,
                 revived_at: None,
+                dropped_level: None,
             });
         }
         Ok(())

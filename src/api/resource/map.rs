@@ -32,10 +32,9 @@ use super::{
 /// The result of a check whose error names the offending key of a spec.
 pub(super) type Checked<T> = std::result::Result<T, SpecError>;
 
-/// Rows by key. An existing map takes new nullable columns, new scores, new labels, other rolling features,
-/// windows, lookups and computed columns, a new or extended `rolling.latest`, and other values of `ttl`,
-/// `max_idle`, `max_memory`, `requires_approval`, `lateness`, `keep`, `future`, `verify`, `deadline_ms` and
-/// `static`. Any other change is a conflict.
+/// Rows by key. In a map with rows, columns can be added, made nullable, widened and dropped, and their
+/// bounds loosened. Rolling features, windows, lookups and computed columns can also be retired and
+/// redefined. The key, `kind`, `when_full` and `rolling.time` can change only while the map is empty.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MapSpec {
@@ -57,7 +56,8 @@ pub struct MapSpec {
     /// stored rows keep its values, and new rows have null.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub computed: Vec<ComputedSpec>,
-    /// The columns that bindings write. One that is left out stays.
+    /// The columns that bindings write. A binding adds those that it needs, so list one only to choose its
+    /// type, or to name it in `rolling.latest` or in a lookup. One that is left out stays.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub scores: Vec<ScoreSpec>,
     /// The limit of the map's rows and window states in the whole cluster, without backups, such as `2 GiB`.
@@ -121,7 +121,8 @@ pub struct KeySpec {
     /// The type of the keys.
     #[serde(rename = "type")]
     pub kind: KeyKind,
-    /// A column that is part of the key: rows with the same value there share a partition.
+    /// A column that is part of the key: rows with the same value there share a partition. The default is the
+    /// `entity` of `rolling`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub affinity: Option<String>,
     /// Whether rows are indexed by `affinity`, so that a query finds those of one value without a scan. By
@@ -249,9 +250,18 @@ impl MapSpec {
     /// Checks everything but expressions and the maps that are looked up, and returns the definition of the
     /// map `name`.
     pub fn check(&self, name: &str) -> Checked<MapFile> {
+        let stated_affinity = self.key.as_ref().and_then(|key| key.affinity.as_ref());
+        let affinity = match (stated_affinity, &self.rolling) {
+            (Some(column), _) => Some((column, "key.affinity")),
+            (None, Some(rolling)) if self.kind == ValueKind::Feature => {
+                Some((&rolling.entity, "rolling.entity"))
+            }
+            (None, _) => None,
+        };
+
         if let Some(key) = &self.key {
             check_letters("key", &key.name)?;
-            check_index(key).map_err(SpecError::at("key.index"))?;
+            check_index(key, affinity.is_some()).map_err(SpecError::at("key.index"))?;
         }
 
         let mut schema = self.schema()?;
@@ -264,8 +274,8 @@ impl MapSpec {
             return Err(error.hint("leave out `events`, or write `kind = \"feature\"`").into());
         }
 
-        if let Some(column) = self.key.as_ref().and_then(|key| key.affinity.as_ref()) {
-            schema = Some(mark_affinity(schema, column).map_err(SpecError::at("key.affinity"))?);
+        if let Some((column, path)) = affinity {
+            schema = Some(mark_affinity(schema, column).map_err(SpecError::at(path))?);
         }
 
         let rolling = match (&self.rolling, &schema) {
@@ -385,8 +395,8 @@ impl MapSpec {
     }
 }
 
-fn check_index(key: &KeySpec) -> Result<()> {
-    if key.index && key.affinity.is_none() {
+fn check_index(key: &KeySpec, has_affinity: bool) -> Result<()> {
+    if key.index && !has_affinity {
         return Err(Error::invalid("the key has no affinity to index")
             .hint("name a column with `affinity`, or leave out `index`"));
     }

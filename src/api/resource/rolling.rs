@@ -108,8 +108,8 @@ fn check_entity(schema: &Schema, entity: &str) -> Result<()> {
         return Ok(());
     }
     Err(Error::invalid(format!("the entity `{entity}` is not the affinity of the key")).hint(format!(
-        "write `key = {{ .., affinity = \"{entity}\" }}`, which keeps the events of an entity in one \
-         partition"
+        "leave `affinity` out of the key, or write `affinity = \"{entity}\"`: that keeps the events of an entity \
+         in one partition"
     )))
 }
 

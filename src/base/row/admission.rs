@@ -29,11 +29,16 @@ pub fn check_put<'a>(schema: &'a Schema, key: &Key, packed: &'a [u8]) -> Result<
 /// Refuses a row that lacks a value, has one out of range, or has a score from a client.
 ///
 /// The row must be written under a schema that has all columns which clients write, so that an outdated
-/// writer erases nothing. NaN passes; whether it may be scored depends on whether the model takes nulls.
+/// writer erases nothing. Nor may a column have been dropped or widened since, so that such a writer notices
+/// that its values are discarded or rounded. NaN passes; whether it may be scored depends on whether the
+/// model takes nulls.
 pub fn check(schema: &Schema, row: RowRef<'_>, writer: Writer) -> Result<()> {
     let is_older = row.schema_id() != schema.id();
     if is_older && let Some(added) = added_since(schema, row.schema_id()).next() {
         return Err(outdated_row(&schema.columns()[added]));
+    }
+    if row.is_moved() {
+        return Err(outdated_layout());
     }
 
     // `meets` is true if the null bitmap has the bit of any required column.
@@ -95,6 +100,12 @@ pub fn outdated_row(added: &Column) -> Error {
         format!("the column `{}` was added to the map, and the row is packed without it", added.name),
     )
     .hint("write the row again; a client that packs rows must fetch the map's schema first")
+}
+
+/// The refusal of a row that was packed before a column was dropped or widened.
+pub fn outdated_layout() -> Error {
+    Error::new(Class::Outdated, "a column of the map was dropped or widened after the row was packed")
+        .hint("write the row again; a client that packs rows must fetch the map's schema first")
 }
 
 /// The error that `refusal` makes for the first column whose index satisfies `at_fault`.

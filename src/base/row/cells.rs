@@ -6,7 +6,7 @@ use embergrid_types::Timestamp;
 
 use super::{
     Kind, Scalar,
-    layout::{Slot, slot_bit},
+    layout::{Layout, Slot, slot_bit},
 };
 
 /// The null bitmap and the fixed section of a packed row. A column that is newer than the row lies beyond
@@ -15,26 +15,54 @@ use super::{
 pub struct Cells<'a> {
     pub(super) nulls: &'a [u8],
     pub(super) fixed: &'a [u8],
+    /// The row's layout, if that is moved: its slots are not those of the schema that reads it.
+    pub(super) moved: Option<&'a Layout>,
 }
 
 impl Cells<'_> {
     /// The value of a [primitive](Kind::is_primitive) column; `None` for null.
     #[inline(always)]
     pub(super) fn read(self, slot: Slot, kind: Kind) -> Option<Scalar<'static>> {
+        match self.moved {
+            None => self.read_own(slot, kind),
+            Some(layout) => self.read_moved(layout, slot),
+        }
+    }
+
+    /// Reads a column from where an older layout has it, and widens the value to the column's present type.
+    #[cold]
+    fn read_moved(self, layout: &Layout, slot: Slot) -> Option<Scalar<'static>> {
+        let own = layout.locate(slot)?;
+        Some(match (self.read_own(own, own.kind)?, slot.kind) {
+            (Scalar::I32(number), Kind::I64) => Scalar::I64(number.into()),
+            (Scalar::F32(number), Kind::F64) => Scalar::F64(number.into()),
+            (value, _) => value,
+        })
+    }
+
+    /// Reads a slot of the row's own layout.
+    #[inline(always)]
+    fn read_own(self, slot: Slot, kind: Kind) -> Option<Scalar<'static>> {
         Some(match kind {
-            Kind::Bool => Scalar::Bool(self.bytes(slot)? != [0]),
-            Kind::I32 => Scalar::I32(i32::from_le_bytes(self.bytes(slot)?)),
-            Kind::I64 => Scalar::I64(i64::from_le_bytes(self.bytes(slot)?)),
-            Kind::F32 => Scalar::F32(f32::from_le_bytes(self.bytes(slot)?)),
-            Kind::F64 => Scalar::F64(f64::from_le_bytes(self.bytes(slot)?)),
-            Kind::Timestamp => Scalar::Timestamp(Timestamp(i64::from_le_bytes(self.bytes(slot)?))),
+            Kind::Bool => Scalar::Bool(self.own_bytes(slot)? != [0]),
+            Kind::I32 => Scalar::I32(i32::from_le_bytes(self.own_bytes(slot)?)),
+            Kind::I64 => Scalar::I64(i64::from_le_bytes(self.own_bytes(slot)?)),
+            Kind::F32 => Scalar::F32(f32::from_le_bytes(self.own_bytes(slot)?)),
+            Kind::F64 => Scalar::F64(f64::from_le_bytes(self.own_bytes(slot)?)),
+            Kind::Timestamp => Scalar::Timestamp(Timestamp(i64::from_le_bytes(self.own_bytes(slot)?))),
             Kind::Str | Kind::Bytes | Kind::Vector(_) => return None,
         })
     }
 
-    /// The `N` bytes of a column; `None` if it is null, or newer than the row.
+    /// The `N` bytes of a column, for a copy without decoding. `None` if it is null or newer than the row, or
+    /// if the layout is moved.
     #[inline(always)]
     pub(super) fn bytes<const N: usize>(self, slot: Slot) -> Option<[u8; N]> {
+        if self.moved.is_some() { None } else { self.own_bytes(slot) }
+    }
+
+    #[inline(always)]
+    fn own_bytes<const N: usize>(self, slot: Slot) -> Option<[u8; N]> {
         let bytes = self.fixed.get(slot.at()..slot.at() + N)?.first_chunk()?;
         (!slot_bit(self.nulls, slot)?).then_some(*bytes)
     }

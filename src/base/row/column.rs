@@ -32,8 +32,12 @@ pub struct Column {
     /// Whether stored rows have its value. If not, only the models that score a write read it, and it is null
     /// afterwards.
     pub is_stored: bool,
-    /// The schema that introduced it. Set by [`Schema`](super::Schema).
+    /// The schema that introduced it. This field and the next two are set by [`History`](super::History).
     pub(super) since: SchemaId,
+    /// The schema that made it an `i64` or an `f64`, if it was an `i32` or an `f32` before.
+    pub(super) widened_at: Option<SchemaId>,
+    /// The first schema that no longer has it.
+    pub(super) dropped_at: Option<SchemaId>,
 }
 
 impl Column {
@@ -50,6 +54,8 @@ impl Column {
             is_affinity: false,
             is_stored: true,
             since: SchemaId::default(),
+            widened_at: None,
+            dropped_at: None,
         }
     }
 
@@ -106,6 +112,70 @@ impl Column {
     /// The schema that introduced it.
     pub fn since(&self) -> SchemaId {
         self.since
+    }
+
+    /// The same definition as a new column of the schema `id`.
+    pub(super) fn added_in(self, id: SchemaId) -> Self {
+        Column { since: id, widened_at: None, dropped_at: None, ..self }
+    }
+
+    /// Whether the schema `id` has it.
+    pub(super) fn exists_at(&self, id: SchemaId) -> bool {
+        self.since <= id && self.dropped_at.is_none_or(|dropped| id < dropped)
+    }
+
+    /// The type with which the rows of the schema `id` store it.
+    pub fn kind_at(&self, id: SchemaId) -> Kind {
+        let is_narrow = self.widened_at.is_some_and(|widened| id < widened);
+        match self.kind {
+            Kind::I64 if is_narrow => Kind::I32,
+            Kind::F64 if is_narrow => Kind::F32,
+            kind => kind,
+        }
+    }
+
+    /// Whether both have the same definition, whichever schemas they belong to.
+    pub fn is_defined_as(&self, other: &Column) -> bool {
+        let id = SchemaId::default();
+        self.clone().added_in(id) == other.clone().added_in(id)
+    }
+
+    /// Says why the definition `new` cannot hold every value of this column, as the rest of a sentence that
+    /// begins with the column's name. Returns `None` if it can: it is the same, or nullable, wider or less
+    /// bounded.
+    pub fn lost_by(&self, new: &Column) -> Option<String> {
+        let is_widened = matches!((self.kind, new.kind), (Kind::I32, Kind::I64) | (Kind::F32, Kind::F64));
+        let has_tighter_min = new.min.is_some_and(|min| self.min.is_none_or(|old| min > old));
+        let has_tighter_max = new.max.is_some_and(|max| self.max.is_none_or(|old| max < old));
+        let is_or_not = |is: bool| if is { "is" } else { "is not" };
+
+        if self.is_score != new.is_score {
+            Some(format!("{} a score", is_or_not(self.is_score)))
+        } else if self.is_derived != new.is_derived {
+            Some(format!("{} filled by the grid", is_or_not(self.is_derived)))
+        } else if self.is_affinity != new.is_affinity {
+            Some(format!("{} the affinity", is_or_not(self.is_affinity)))
+        } else if self.kind != new.kind && !is_widened {
+            Some(format!("is {}, not {}", self.kind, new.kind))
+        } else if self.is_stored != new.is_stored {
+            Some(format!("{} stored", is_or_not(self.is_stored)))
+        } else if self.nullable && !new.nullable {
+            Some("is nullable".to_owned())
+        } else if has_tighter_min || has_tighter_max {
+            Some(format!("takes {}", self.bounds()))
+        } else {
+            None
+        }
+    }
+
+    /// Its range in words, such as `at least 0`.
+    pub fn bounds(&self) -> String {
+        match (self.min, self.max) {
+            (Some(min), Some(max)) => format!("{min} to {max}"),
+            (Some(min), None) => format!("at least {min}"),
+            (None, Some(max)) => format!("at most {max}"),
+            (None, None) => "any number".to_owned(),
+        }
     }
 
     /// Whether its name is reserved for the grid, as that of [`CREATED`](super::CREATED) is.

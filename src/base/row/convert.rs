@@ -84,12 +84,7 @@ pub(super) fn in_range(column: &Column, value: Scalar<'_>) -> Result<()> {
         return Ok(());
     }
 
-    let bounds = match (column.min, column.max) {
-        (Some(min), Some(max)) => format!("{min} to {max}"),
-        (Some(min), None) => format!("at least {min}"),
-        (None, Some(max)) => format!("at most {max}"),
-        (None, None) => String::new(),
-    };
+    let bounds = column.bounds();
     Err(Error::invalid(format!("the column `{}` takes {bounds}, not {}", column.name, shown(value))))
 }
 

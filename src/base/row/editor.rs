@@ -396,7 +396,7 @@ mod tests {
     fn a_column_that_is_newer_than_its_row_is_missing_until_it_is_assigned() {
         let columns = ["a", "b", "c"].map(|name| Column::new(name, Kind::Str).nullable());
         let first = Schema::new(SchemaId(1), columns[..1].to_vec()).unwrap();
-        let schema = first.evolve(SchemaId(2), columns.to_vec()).unwrap();
+        let schema = first.evolve(SchemaId(2), columns.to_vec(), &[]).unwrap();
         let [old, new] = [&first, &schema].map(|schema| Builder::new(schema).finish().unwrap());
         let missing = |row: &[u8]| [0, 1, 2].map(|at| RowRef::new(&schema, row).unwrap().is_missing(at));
         assert_eq!(

@@ -5,8 +5,8 @@
 //! - *context*: values that a write reads from other partitions. Each read is a [`Section`];
 //! - *computed columns*: SQL expressions over the other columns of the row.
 //!
-//! A section or computed column that is removed from the definition is *retired*: its columns stay, because a
-//! schema never loses one. It is *revived* if it is added again.
+//! A section or computed column that is removed from the definition is *retired*: its columns stay until they
+//! are dropped. It is *revived* if it is added again.
 //!
 //! Numbered rules are those of `src/docs/internals/protocol.md`.
 
@@ -65,6 +65,9 @@ pub enum Section {
     Windows(Windows),
     /// Columns of a row of another map.
     Lookup(Lookup),
+    /// The place of a lookup whose columns were dropped. Reads that are in flight name a section by its
+    /// index, so no other may take it.
+    Dropped,
 }
 
 /// Aggregates over the events of an entity other than the key's affinity. Time, lateness and `keep` are those
@@ -127,7 +130,7 @@ impl Default for Enrichment {
 }
 
 impl Enrichment {
-    /// Whether the map has never had a label, a section or a computed column.
+    /// Whether the map has no label, no section and no computed column, not even a retired one.
     pub fn is_empty(&self) -> bool {
         self.labels.is_empty() && self.sections.is_empty() && self.computed.is_empty()
     }
@@ -214,7 +217,7 @@ impl Section {
     pub fn windows(&self) -> Option<&Windows> {
         match self {
             Section::Windows(windows) => Some(windows),
-            Section::Lookup(_) => None,
+            Section::Lookup(_) | Section::Dropped => None,
         }
     }
 
@@ -222,7 +225,7 @@ impl Section {
     pub fn lookup(&self) -> Option<&Lookup> {
         match self {
             Section::Lookup(lookup) => Some(lookup),
-            Section::Windows(_) => None,
+            Section::Windows(_) | Section::Dropped => None,
         }
     }
 
@@ -240,6 +243,7 @@ impl Section {
         match self {
             Section::Windows(windows) => windows.features.iter().all(|feature| feature.is_retired),
             Section::Lookup(lookup) => lookup.is_retired,
+            Section::Dropped => true,
         }
     }
 }
@@ -249,6 +253,7 @@ impl fmt::Display for Section {
         match self {
             Section::Windows(windows) => write!(f, "windows of `{}`", shown_name(&windows.entity)),
             Section::Lookup(lookup) => write!(f, "lookup `{}`", lookup.name),
+            Section::Dropped => f.write_str("dropped lookup"),
         }
     }
 }

@@ -13,9 +13,12 @@
 //! column, that it is [stale](super::RowRef::is_stale). A missing value should be there but could not be had,
 //! and a stale score was kept although its inputs have changed.
 //!
-//! A column's *slot* is its rank by (schema that introduced it, index in the schema). An evolved schema only
-//! appends slots, so the sections of an older row are prefixes of the newer layout's: a row is read with
-//! nothing but the [`Layout`] of the schema id that it carries, and what it lacks reads as null.
+//! A column's *slot* is its rank by (schema that introduced it, index in the schema). A schema that adds
+//! columns only appends slots, so the sections of an older row are prefixes of the newer layout's: a row is
+//! read with nothing but the [`Layout`] of the schema id that it carries, and what it lacks reads as null.
+//!
+//! A schema that drops or widens a column moves the slots after it, so that new rows waste no bytes. The
+//! layouts of the older rows are *moved* then: each has a table that says where those rows hold each column.
 //!
 //! The form is canonical: two rows of one schema are equal exactly when their bytes are (NaN payloads
 //! included).
@@ -27,7 +30,7 @@ use super::{Column, Kind};
 pub(super) const HEADER_BYTES: usize = 4;
 
 /// The sections of rows written under one schema id.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Layout {
     pub(super) schema: SchemaId,
     /// The number of slots.
@@ -39,18 +42,45 @@ pub(super) struct Layout {
     /// The offset of the variable section, which is also the length of a row without `str` and `bytes`
     /// values.
     pub(super) variable_at: usize,
+    /// Set if a later schema has dropped or widened one of its columns. For each rank of the schema that
+    /// reads the rows, it has the slot in these rows, unless they predate the column.
+    pub(super) moved: Option<Box<[Option<Slot>]>>,
 }
 
 impl Layout {
-    pub(super) fn new(schema: SchemaId, slots: usize, fixed_bytes: usize, variables: usize) -> Self {
-        let fixed_at = HEADER_BYTES + slots.div_ceil(8);
+    /// The layout of the schema `id`, whose columns are given in slot order, and the slot of each.
+    pub(super) fn of<'a>(id: SchemaId, columns: impl Iterator<Item = &'a Column>) -> (Layout, Vec<Slot>) {
+        let mut fixed_bytes = 0;
+        let mut variables = 0;
+        let mut slots = Vec::new();
+        for (rank, column) in columns.enumerate() {
+            let kind = column.kind_at(id);
+            let (end, len) = match kind.fixed_bytes() {
+                Some(len) => (&mut fixed_bytes, len),
+                None => (&mut variables, 1),
+            };
+            let is_unconstrained =
+                column.is_generated() && column.nullable && column.min.or(column.max).is_none();
+
+            // A history has at most 4,096 columns of at most 256 KiB each, so neither cast truncates.
+            slots.push(Slot { kind, rank: rank as u16, is_unconstrained, at: *end as u32 });
+            *end += len;
+        }
+
+        let fixed_at = HEADER_BYTES + slots.len().div_ceil(8);
         let offsets_at = fixed_at + fixed_bytes;
-        Layout { schema, slots, fixed_at, offsets_at, variable_at: offsets_at + 4 * variables }
+        let variable_at = offsets_at + 4 * variables;
+        (Layout { schema: id, slots: slots.len(), fixed_at, offsets_at, variable_at, moved: None }, slots)
     }
 
-    /// The bytes of the fixed section, and the number of variable elements.
-    pub(super) fn ends(self) -> [u32; 2] {
-        [self.offsets_at - self.fixed_at, (self.variable_at - self.offsets_at) / 4].map(|end| end as u32)
+    /// Translates a slot of the schema that reads a row into the slot in a row of this layout. For a column
+    /// that is newer than the row, the result is `None` or a slot beyond the row's last.
+    #[inline(always)]
+    pub(super) fn locate(&self, slot: Slot) -> Option<Slot> {
+        match &self.moved {
+            None => Some(slot),
+            Some(moved) => *moved.get(slot.rank())?,
+        }
     }
 
     /// The number of elements of the variable section. Each has an offset of 4 bytes.
@@ -59,7 +89,8 @@ impl Layout {
     }
 }
 
-/// The location of one column, valid in every layout. Kept small, because reading a row touches only slots.
+/// The location of one column, valid in every layout that is not moved. Kept small, because reading a row
+/// touches only slots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Slot {
     pub(super) kind: Kind,
@@ -82,27 +113,6 @@ pub(super) enum Span {
 }
 
 impl Slot {
-    /// The slots of columns that are in slot order, each with the layout that ends with it.
-    pub(super) fn in_order<'a>(columns: impl Iterator<Item = &'a Column>) -> Vec<(Slot, Layout)> {
-        let mut fixed = 0;
-        let mut variables = 0;
-        let mut slots = Vec::new();
-        for (rank, column) in columns.enumerate() {
-            let (end, len) = match column.kind.fixed_bytes() {
-                Some(len) => (&mut fixed, len),
-                None => (&mut variables, 1),
-            };
-            let is_unconstrained =
-                column.is_generated() && column.nullable && column.min.or(column.max).is_none();
-
-            // A schema has at most MAX_COLUMNS columns of at most 256 KiB each: all of it fits.
-            let slot = Slot { kind: column.kind, rank: rank as u16, is_unconstrained, at: *end as u32 };
-            *end += len;
-            slots.push((slot, Layout::new(SchemaId::default(), rank + 1, fixed, variables)));
-        }
-        slots
-    }
-
     /// Its bit in the null bitmap.
     pub fn rank(self) -> usize {
         usize::from(self.rank)

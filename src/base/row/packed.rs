@@ -65,10 +65,22 @@ impl<'a> RowRef<'a> {
         self.bytes
     }
 
+    /// Whether a column of the schema that it was written under has been dropped or widened since.
+    #[inline]
+    pub fn is_moved(&self) -> bool {
+        self.layout.moved.is_some()
+    }
+
+    /// The slot of column `i` in this row's layout: see [`Layout::locate`].
+    #[inline(always)]
+    pub(super) fn slot(&self, i: usize) -> Option<Slot> {
+        self.layout.locate(self.schema.slot(i)?)
+    }
+
     /// Whether column `i` is null; so is a column that the schema lacks.
     #[inline]
     pub fn is_null(&self, i: usize) -> bool {
-        self.schema.slot(i).is_none_or(|slot| self.is_null_at(slot))
+        self.slot(i).is_none_or(|slot| self.is_null_at(slot))
     }
 
     /// Whether the value of column `i` is missing: the row [lacks](Self::lacks) it, or it is NaN.
@@ -84,7 +96,7 @@ impl<'a> RowRef<'a> {
     /// column.
     #[inline]
     pub fn lacks(&self, i: usize) -> bool {
-        let Some((column, slot)) = self.schema.columns().get(i).zip(self.schema.slot(i)) else { return true };
+        let Some((column, slot)) = self.schema.columns().get(i).zip(self.slot(i)) else { return true };
         if column.is_score {
             self.is_null_at(slot)
         } else {
@@ -97,7 +109,7 @@ impl<'a> RowRef<'a> {
         self.schema
             .columns()
             .get(i)
-            .zip(self.schema.slot(i))
+            .zip(self.slot(i))
             .is_some_and(|(column, slot)| column.is_score && self.is_marked(slot))
     }
 
@@ -105,6 +117,16 @@ impl<'a> RowRef<'a> {
     #[inline]
     pub fn differs(&self, other: &RowRef<'_>, i: usize) -> bool {
         !self.value(i).is_identical(other.value(i))
+    }
+
+    /// Whether column `i` was widened to `f64`, and has the value of `exact` as an `f32` would have stored
+    /// it.
+    pub fn is_rounded_from(&self, exact: &RowRef<'_>, i: usize) -> bool {
+        let was_narrow = self.schema.columns().get(i).is_some_and(|column| column.widened_at.is_some());
+        match (self.value(i), exact.value(i)) {
+            (Scalar::F64(stored), Scalar::F64(exact)) => was_narrow && stored == f64::from(exact as f32),
+            _ => false,
+        }
     }
 
     /// The value of column `i`.
@@ -144,6 +166,19 @@ impl<'a> RowRef<'a> {
         self.value(i).as_i64()
     }
 
+    /// A copy of the row in which the `i64` column `i` has another value, and which keeps its layout. `None`
+    /// if the column is null, or the row does not store it as an `i64`.
+    pub fn with_i64(&self, i: usize, value: i64) -> Option<Vec<u8>> {
+        let slot = self.slot(i)?;
+        if slot.kind != Kind::I64 || self.is_null_at(slot) {
+            return None;
+        }
+
+        let mut bytes = self.bytes.to_vec();
+        *bytes.get_mut(self.layout.fixed_at + slot.at()..)?.first_chunk_mut()? = value.to_le_bytes();
+        Some(bytes)
+    }
+
     /// The values of all columns in order.
     pub fn values(&self) -> impl Iterator<Item = Scalar<'a>> + use<'a> {
         let row = *self;
@@ -173,7 +208,7 @@ impl<'a> RowRef<'a> {
         if slot.kind.is_primitive() {
             self.cells().read(slot, slot.kind)
         } else {
-            self.read_slice(self.schema.slots().get(i)?)
+            self.read_slice(&self.layout.locate(slot)?)
         }
     }
 
@@ -194,7 +229,7 @@ impl<'a> RowRef<'a> {
     /// The bytes of column `i` if it is a text or bytes, and not null. They are not checked for UTF-8 again.
     #[inline]
     pub fn variable_bytes(&self, i: usize) -> Option<&'a [u8]> {
-        let slot = self.schema.slot(i)?;
+        let slot = self.slot(i)?;
         if !matches!(slot.kind, Kind::Str | Kind::Bytes) || self.is_null_at(slot) {
             return None;
         }
@@ -207,6 +242,7 @@ impl<'a> RowRef<'a> {
         Cells {
             nulls: self.nulls(),
             fixed: self.bytes.get(self.layout.fixed_at..self.layout.offsets_at).unwrap_or_default(),
+            moved: if self.is_moved() { Some(self.layout) } else { None },
         }
     }
 
@@ -294,8 +330,26 @@ impl<'a> RowRef<'a> {
             return Err(malformed("it has bytes that belong to no column"));
         }
 
+        if self.is_moved() {
+            return self.check_moved_texts();
+        }
         self.check_nulls()?;
         self.check_values()
+    }
+
+    /// Checks that the texts of a moved row are UTF-8. It need not be canonical otherwise, because a write
+    /// never stores such a row without repacking it.
+    #[cold]
+    fn check_moved_texts(&self) -> Result<()> {
+        for slot in self.schema.texts() {
+            if let Some(own) = self.layout.locate(*slot)
+                && !self.is_null_at(own)
+                && self.read_slice(&own).is_none()
+            {
+                return Err(self.wrong(slot.rank(), "is a str and not UTF-8"));
+            }
+        }
+        Ok(())
     }
 
     /// Checks that the bytes of each null are zero. A client's row ends with many nulls, so adjacent ones are

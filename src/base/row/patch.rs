@@ -10,16 +10,15 @@ use embergrid_types::{Error, Key, Result};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Builder, Column, MAX_COLUMNS, RowRef, Schema, convert, keep_missing,
+    Builder, Column, History, MAX_COLUMNS, RowRef, Schema, convert, keep_missing,
     layout::{SlotSet, set_bits, slot_bit},
-    with_affinity,
+    outdated_layout, with_affinity,
 };
 
 /// New values for some columns of a row.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Patch {
-    /// The columns that it sets, laid out like a row's null bitmap, whose order all versions of a schema
-    /// share.
+    /// The columns that it sets, laid out like the null bitmap of `values`.
     pub assigned: Vec<u8>,
     /// A packed row with their values. Its other columns are ignored.
     pub values: Vec<u8>,
@@ -38,9 +37,13 @@ impl Patch {
     ///
     /// # Errors
     /// `invalid` if it is malformed, sets no column, or sets one that clients cannot change or to a null that
-    /// it cannot hold.
+    /// it cannot hold. `outdated` if a column was dropped or widened since it was made.
     pub fn check(&self, schema: &Schema) -> Result<()> {
         let values = RowRef::new(schema, &self.values)?;
+        if values.is_moved() {
+            return Err(outdated_layout());
+        }
+
         let unknown = || Error::invalid("the update sets a column that the map does not have");
         if self.assigned.len() > MAX_COLUMNS.div_ceil(8) {
             return Err(unknown());
@@ -76,7 +79,8 @@ impl Patch {
 
     /// Whether it sets the column with this index in the schema.
     pub fn assigns(&self, schema: &Schema, column: usize) -> bool {
-        schema.slot(column).and_then(|slot| slot_bit(&self.assigned, slot)).unwrap_or(false)
+        let Ok(values) = RowRef::trusted(schema, &self.values) else { return false };
+        values.slot(column).and_then(|slot| slot_bit(&self.assigned, slot)).unwrap_or(false)
     }
 }
 
@@ -137,8 +141,9 @@ impl Patcher {
     /// For a map with this schema.
     pub fn new(schema: Arc<Schema>) -> Result<Self> {
         let optional = |column: &Column| Column { nullable: true, is_affinity: false, ..column.clone() };
-        let columns = schema.columns().iter().map(optional).collect();
-        let partial = Schema::from_columns(schema.id(), schema.keys_only(), columns)?;
+        let History { ids, columns } = schema.history();
+        let partial = History { ids: ids.clone(), columns: columns.iter().map(optional).collect() };
+        let partial = Schema::try_from(partial)?;
         Ok(Patcher { whole: schema, partial: Arc::new(partial) })
     }
 
@@ -198,7 +203,7 @@ mod tests {
         assert_eq!(key.affinity(), Some(&b"c"[..]));
         let mut columns = schema().columns().to_vec();
         columns.insert(1, Column::new("label", Kind::Bool).nullable());
-        let later = schema().evolve(SchemaId(2), columns).unwrap();
+        let later = schema().evolve(SchemaId(2), columns, &[]).unwrap();
         let mut row = Builder::new(&later);
         let kept = [Scalar::Str("c"), Scalar::Bool(true), Scalar::F64(2.0)];
         kept.into_iter()

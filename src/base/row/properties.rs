@@ -1,9 +1,10 @@
 //! Property tests of packed rows: values survive packing and JSON, and arbitrary bytes never cause a panic.
 
+use embergrid_types::SchemaId;
 use proptest::{collection::vec, prelude::*};
 
 use super::{
-    RowRef, Scalar, Writer, check, read_json, samples,
+    Editor, Kind, RowRef, Scalar, Schema, Writer, check, read_json, samples,
     samples::{Owned, pack, schema, values},
     to_json, with_scores,
 };
@@ -15,6 +16,31 @@ fn same(a: Scalar<'_>, b: Scalar<'_>) -> bool {
         (Scalar::F64(a), Scalar::F64(b)) => a.to_bits() == b.to_bits(),
         _ => a == b,
     }
+}
+
+/// The next version of a schema. For each column, `changes` says whether it is dropped (0), dropped and added
+/// again (1), or widened (2).
+fn changed(schema: &Schema, changes: &[u8]) -> Schema {
+    let mut columns = Vec::new();
+    let mut dropped = Vec::new();
+    for (column, change) in schema.columns().iter().zip(changes) {
+        let mut column = column.clone();
+        match (change, column.kind) {
+            (0, _) => {
+                dropped.push(column.name);
+                continue;
+            }
+            (1, _) => {
+                dropped.push(column.name.clone());
+                column.nullable = true;
+            }
+            (2, Kind::I32) => column.kind = Kind::I64,
+            (2, Kind::F32) => column.kind = Kind::F64,
+            _ => {}
+        }
+        columns.push(column);
+    }
+    schema.evolve(SchemaId(schema.id().0 + 1), columns, &dropped).unwrap()
 }
 
 /// Reads everything there is to read.
@@ -62,6 +88,50 @@ proptest! {
     }
 
     #[test]
+    fn a_row_keeps_its_values_and_flags_when_other_columns_are_dropped_or_widened(
+        values in values(&schema()),
+        changes in vec(vec(0..6_u8, 12), 1..4),
+        flagged in 0..12_usize,
+    ) {
+        let first = schema();
+        let mut editor = Editor::new(&first, &pack(&first, &values)).unwrap();
+        editor.mark([flagged]);
+        let bytes = editor.finish().unwrap();
+        let written = RowRef::new(&first, &bytes).unwrap();
+
+        let mut last = first.clone();
+        for changes in &changes {
+            last = changed(&last, changes);
+        }
+        let repacked = with_scores(&last, &bytes, &[]).unwrap();
+
+        for row in [&bytes, &repacked].map(|bytes| RowRef::new(&last, bytes).unwrap()) {
+            for (index, column) in last.columns().iter().enumerate() {
+                // A column that was added again has nothing of the old one.
+                if column.since() != first.id() {
+                    prop_assert!(row.is_null(index) && row.lacks(index), "{}: {row:?}", column.name);
+                    continue;
+                }
+
+                let old = first.column(&column.name).unwrap();
+                let expected = match (written.value(old), column.kind) {
+                    (Scalar::I32(number), Kind::I64) => Scalar::I64(number.into()),
+                    (Scalar::F32(number), Kind::F64) => Scalar::F64(number.into()),
+                    (value, _) => value,
+                };
+                prop_assert!(same(row.value(index), expected), "{}: {row:?}", column.name);
+                prop_assert_eq!(row.lacks(index), written.lacks(old));
+                prop_assert_eq!(row.is_stale(index), written.is_stale(old));
+
+                let slot = last.slot(index).unwrap();
+                if slot.kind().is_primitive() {
+                    slot.scan([(row.cells(), ())].into_iter(), |(), value| assert!(same(value, expected)));
+                }
+            }
+        }
+    }
+
+    #[test]
     fn json_keeps_every_value(values in values(&schema())) {
         let schema = schema();
         let mut values = values;
@@ -101,6 +171,9 @@ proptest! {
             if let Ok(row) = RowRef::trusted(&schema, bytes) {
                 read_all(row);
                 let _ = with_scores(&schema, bytes, &[(10, Scalar::F32(0.5))]);
+            }
+            if let Ok(row) = RowRef::trusted(&changed(&schema, &[0, 2, 3, 2, 1, 0, 3, 3, 3, 3, 2, 3]), bytes) {
+                read_all(row);
             }
         }
     }

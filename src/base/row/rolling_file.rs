@@ -2,7 +2,7 @@
 //!
 //! A rolling feature is an aggregate over the earlier events of a row's entity, such as the sum of a card's
 //! payments in the last hour. The grid stores it in a column of the row. A feature that is removed from the
-//! definition is *retired*: it is no longer computed, but its column stays.
+//! definition is *retired*: it is no longer computed, but its column stays until it is dropped.
 
 use std::fmt;
 
@@ -84,6 +84,9 @@ pub struct Feature {
     /// The schema version at which it was added, if it reuses the column of a retired feature.
     #[serde(default)]
     pub revived_at: Option<SchemaId>,
+    /// Set once its column is dropped, to the [level](Self::level) that it had. It is retired then, and stays
+    /// in the list only because stored window states are laid out by that.
+    pub dropped_level: Option<SchemaId>,
 }
 
 /// An aggregate function. All but `sequence` skip nulls, as in SQL.
@@ -193,19 +196,19 @@ impl Rolling {
 
     /// Whether a column is that of a feature which is no longer computed.
     pub fn is_retired(&self, column: &str) -> bool {
-        self.features.iter().rfind(|feature| feature.name == column).is_some_and(|feature| feature.is_retired)
+        let feature = self.features.iter().rfind(|feature| feature.name == column && !feature.is_dropped());
+        feature.is_some_and(|feature| feature.is_retired)
     }
 }
 
 impl Feature {
     /// The schema version at which it was added or revived; none if `schema` lacks its column.
     pub fn level(&self, schema: &Schema) -> Option<SchemaId> {
-        self.revived_at.or_else(|| Some(schema.named(&self.name)?.since()))
+        self.dropped_level.or(self.revived_at).or_else(|| Some(schema.named(&self.name)?.since()))
     }
 
-    /// Whether a schema file would write both alike.
-    pub fn is_defined_as(&self, other: &Feature) -> bool {
-        (&self.name, self.aggregate, self.arguments, &self.of, &self.condition, self.window_ms)
-            == (&other.name, other.aggregate, other.arguments, &other.of, &other.condition, other.window_ms)
+    /// Whether its column was dropped. Another column may have its name by now.
+    pub fn is_dropped(&self) -> bool {
+        self.dropped_level.is_some()
     }
 }

@@ -2,29 +2,31 @@
 //! packed row.
 //!
 //! A column has an *index*, its place in the list that users see, and a *slot*, its place in the packed row.
-//! A new column may get any index, but always gets a slot after the existing ones. So rows of older schema
+//! A new column may get any index, but always gets a slot after the existing ones. Rows of older schema
 //! versions stay readable as they are (see [`layout`](super::layout)).
 //!
-//! Only the ids and the columns are serialized. All other fields are tables that are derived from them, to
-//! speed up the reading and checking of rows.
+//! Only the [`History`] is serialized. All other fields are tables that are derived from it, to speed up the
+//! reading and checking of rows.
 
 use embergrid_types::{Error, Result, SchemaId, nearest, shown_name};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    ADMITTED, BACKFILL, CONTEXT, CORRECTED, CREATED, Column, Kind, LABELS_ADMITTED, LABELS_SENT, MAX_COLUMNS,
-    MAX_NAME_BYTES, MAX_ROW_BYTES, MAX_WRITTEN_ROW_BYTES, PROVENANCE_PREFIX,
+    ADMITTED, BACKFILL, CONTEXT, CORRECTED, CREATED, Column, History, Kind, LABELS_ADMITTED, LABELS_SENT,
+    MAX_COLUMNS, MAX_NAME_BYTES, MAX_ROW_BYTES, MAX_WRITTEN_ROW_BYTES, PROVENANCE_PREFIX,
     layout::{Layout, Slot, SlotSet},
 };
 
 /// The columns of a feature map: data first, then rolling features, then scores.
 ///
-/// A schema evolves by adding nullable columns under a new id ([`Schema::evolve`]). It reads the rows of all
-/// its ancestors: the columns that such a row lacks are null.
+/// Each change of the columns makes a new version with a new id ([`Schema::evolve`]). A schema reads the rows
+/// of all its ancestors: the columns that such a row lacks are null, and narrower numbers are widened.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(try_from = "Parts", into = "Parts")]
+#[serde(try_from = "History", into = "History")]
 pub struct Schema {
     id: SchemaId,
+    history: History,
+    /// The columns of the history that are not dropped.
     columns: Vec<Column>,
     /// The indices of the columns in the [order of their names](name_order).
     by_name: Vec<u16>,
@@ -54,22 +56,10 @@ pub struct Schema {
     texts: Vec<Slot>,
 }
 
-/// The serialized form of a schema.
-#[derive(Serialize, Deserialize)]
-struct Parts {
-    id: SchemaId,
-    columns: Vec<Column>,
-    /// See [`Schema::keys_only`].
-    keys_only: Option<SchemaId>,
-}
-
 impl Schema {
     /// A first schema of these columns. Without any, it is that of a set of keys.
-    pub fn new(id: SchemaId, mut columns: Vec<Column>) -> Result<Self> {
-        for column in &mut columns {
-            column.since = id;
-        }
-        Schema::from_columns(id, columns.is_empty().then_some(id), columns)
+    pub fn new(id: SchemaId, columns: Vec<Column>) -> Result<Self> {
+        Schema::try_from(History::new(id, columns))
     }
 
     /// The same columns as a first schema with another id. The catalog does this with a schema that was read
@@ -78,44 +68,9 @@ impl Schema {
         Schema::new(id, self.columns)
     }
 
-    /// The next schema of the map: the columns of this one, unchanged, and new nullable ones.
-    ///
-    /// The columns of this schema keep their order among each other, however they are listed: stored rows are
-    /// laid out by it.
-    pub fn evolve(&self, id: SchemaId, mut columns: Vec<Column>) -> Result<Self> {
-        if id <= self.id {
-            return Err(Error::internal(format!("schema {id} cannot follow schema {}", self.id)));
-        }
-
-        for column in &mut columns {
-            column.since = match self.named(&column.name) {
-                Some(old) => {
-                    column.since = old.since;
-                    same(old, column)?;
-                    old.since
-                }
-                None if column.nullable => id,
-                None => {
-                    return Err(Error::invalid(format!("the new column `{}` is not nullable", column.name))
-                        .hint("stored rows lack it: declare it with `nullable = true`"));
-                }
-            };
-        }
-
-        if let Some(lost) = self.columns.iter().find(|old| columns.iter().all(|new| new.name != old.name)) {
-            return Err(Error::invalid(format!("the column `{}` is missing", lost.name))
-                .hint("a schema evolves by adding nullable columns; it cannot lose one"));
-        }
-        if columns.len() == self.columns.len() {
-            return Err(Error::invalid("the schema adds no column"));
-        }
-
-        // The old columns may be listed in any order. Put them back into their former one, and leave the new
-        // columns where they are.
-        for (column, old) in columns.iter_mut().filter(|column| column.since != id).zip(&self.columns) {
-            column.clone_from(old);
-        }
-        Schema::from_columns(id, self.keys_only(), columns)
+    /// The next schema of the map. [`History::evolve`] has the rules and the errors.
+    pub fn evolve(&self, id: SchemaId, columns: Vec<Column>, dropped: &[String]) -> Result<Self> {
+        Schema::try_from(self.history.clone().evolve(id, columns, dropped)?)
     }
 
     /// Its id; every row carries the id of the schema it was written under.
@@ -123,14 +78,9 @@ impl Schema {
         self.id
     }
 
-    /// The ids of its ancestors, oldest first, and its own.
-    pub fn ids(&self) -> impl Iterator<Item = SchemaId> + '_ {
-        self.layouts.iter().map(|layout| layout.schema)
-    }
-
-    /// The id of the map's first schema, if that had no columns. Every other id is the `since` of a column.
-    pub(super) fn keys_only(&self) -> Option<SchemaId> {
-        self.layouts.first().filter(|layout| layout.slots == 0).map(|layout| layout.schema)
+    /// Its versions, and the columns that each has had.
+    pub fn history(&self) -> &History {
+        &self.history
     }
 
     /// Its columns: data first, then rolling features, then scores.
@@ -138,9 +88,20 @@ impl Schema {
         &self.columns
     }
 
-    /// The columns of the ancestor `id`, each with its index in this schema.
-    pub fn columns_at(&self, id: SchemaId) -> impl Iterator<Item = (usize, &Column)> {
-        self.columns().iter().enumerate().filter(move |(_, column)| column.since() <= id)
+    /// For each column of the ancestor `id`, in its order there, the index in this schema; `None` for one
+    /// that was dropped.
+    pub fn indices_of(&self, id: SchemaId) -> impl Iterator<Item = Option<usize>> {
+        self.history.columns_at(id).map(|column| self.index_of(column))
+    }
+
+    /// The index of a column of the history, unless it was dropped.
+    fn index_of(&self, column: &Column) -> Option<usize> {
+        if column.dropped_at.is_some() { None } else { self.column(&column.name) }
+    }
+
+    /// The indices of the columns that have taken the name of a dropped one.
+    pub fn redefined(&self) -> impl Iterator<Item = usize> {
+        (0..self.columns.len()).filter(|index| self.history.has_dropped(&self.columns[*index].name))
     }
 
     /// The index of the column of this name.
@@ -161,6 +122,10 @@ impl Schema {
     pub fn require(&self, name: &str) -> Result<usize> {
         self.column(name).ok_or_else(|| {
             let error = Error::invalid(format!("there is no column `{}`", shown_name(name)));
+            if self.history.has_dropped(name) {
+                return error.hint("it was dropped, or this apply would drop it while it is still in use");
+            }
+
             match nearest(name, self.columns.iter().map(|column| column.name.as_str())) {
                 Some(near) => error.hint(format!("did you mean `{near}`?")),
                 None if self.columns.is_empty() => error.hint("the map has only keys"),
@@ -191,14 +156,15 @@ impl Schema {
         self.columns.iter().take_while(|column| !column.is_generated()).count()
     }
 
-    /// Whether rows written under the schema `id` can be read.
-    pub fn reads(&self, id: SchemaId) -> bool {
-        self.layout_of(id).is_some()
+    /// Whether a column of the ancestor `id` has been dropped or widened since.
+    #[inline]
+    pub fn has_moved_since(&self, id: SchemaId) -> bool {
+        id != self.id && self.layout_of(id).is_some_and(|layout| layout.moved.is_some())
     }
 
     #[inline]
     pub(super) fn layout(&self) -> &Layout {
-        // `from_columns` builds one layout at least.
+        // A history has one version at least.
         &self.layouts[self.layouts.len() - 1]
     }
 
@@ -270,12 +236,32 @@ impl Schema {
         names.join(", ")
     }
 
-    /// Validates the columns, whose `since` is set, and derives all tables from them.
-    pub(super) fn from_columns(
-        id: SchemaId,
-        keys_only: Option<SchemaId>,
-        columns: Vec<Column>,
-    ) -> Result<Self> {
+    /// The layout of an ancestor. It is moved unless this schema has only appended to it.
+    fn ancestor_layout(&self, id: SchemaId) -> Layout {
+        let mut columns: Vec<&Column> = self.history.columns_at(id).collect();
+        columns.sort_by_key(|column| column.since);
+        let (layout, slots) = Layout::of(id, columns.iter().copied());
+        if columns.iter().all(|column| column.dropped_at.is_none() && column.kind_at(id) == column.kind) {
+            return layout;
+        }
+
+        let mut moved = vec![None; self.slots.len()];
+        for (column, slot) in columns.into_iter().zip(slots) {
+            if let Some(index) = self.index_of(column) {
+                moved[self.slots[index].rank()] = Some(slot);
+            }
+        }
+        Layout { moved: Some(moved.into()), ..layout }
+    }
+}
+
+impl TryFrom<History> for Schema {
+    type Error = Error;
+
+    /// Validates the present columns, and derives all tables.
+    fn try_from(history: History) -> Result<Self> {
+        let id = history.check()?;
+        let columns: Vec<Column> = history.columns_at(id).cloned().collect();
         if columns.len() > MAX_COLUMNS {
             return Err(Error::invalid(format!(
                 "the schema has {} columns, more than the limit of {MAX_COLUMNS}",
@@ -287,19 +273,23 @@ impl Schema {
         {
             return Err(Error::invalid(format!("the column `{}` comes after a score", pair[1].name)));
         }
-        if columns.iter().map(|column| column.since).max().or(keys_only) != Some(id) {
-            return Err(Error::invalid(format!("no column belongs to schema {id}")));
-        }
-        if let Some(column) = columns.iter().find(|column| Some(column.since) <= keys_only) {
-            return Err(Error::invalid(format!("the column `{}` belongs to no schema", column.name)));
-        }
 
         let by_name = by_name(&columns)?;
         // The sort is stable, so the columns of one schema version keep their order.
         let mut by_slot: Vec<u16> = (0..columns.len() as u16).collect();
         by_slot.sort_by_key(|at| columns[usize::from(*at)].since);
-        let in_order = Slot::in_order(by_slot.iter().map(|at| &columns[usize::from(*at)]));
-        let (slots, layouts) = lay_out(&columns, &by_slot, &in_order, keys_only);
+        let (layout, in_order) = Layout::of(id, by_slot.iter().map(|at| &columns[usize::from(*at)]));
+        if layout.variable_at > MAX_ROW_BYTES {
+            return Err(Error::invalid(format!(
+                "a row takes at least {} bytes, more than the limit of {MAX_ROW_BYTES}",
+                layout.variable_at
+            )));
+        }
+
+        let mut slots = in_order.clone();
+        for (index, slot) in by_slot.iter().zip(&in_order) {
+            slots[usize::from(*index)] = *slot;
+        }
 
         let set = |member: fn(&Column) -> bool| {
             let members = columns.iter().zip(&slots).filter(|(column, _)| member(column));
@@ -312,18 +302,18 @@ impl Schema {
         let ranged = listed(&columns, |column| column.min.is_some() || column.max.is_some());
         let derived = set(|column| column.is_derived && !column.is_hidden());
 
-        let starts =
-            std::iter::once([0, 0]).chain(in_order.iter().map(|(_, layout)| layout.ends())).collect();
+        let starts = starts(&in_order);
         let [bools, texts] = [Kind::Bool, Kind::Str]
             .map(|kind| slots.iter().copied().filter(|slot| slot.kind == kind).collect());
 
-        let schema = Schema {
+        let mut schema = Schema {
             id,
+            history,
             columns,
             by_name,
             slots,
             by_slot,
-            layouts,
+            layouts: Vec::new(),
             required,
             generated,
             affinity,
@@ -335,12 +325,16 @@ impl Schema {
             texts,
         };
 
-        match schema.layout().variable_at {
-            0..=MAX_ROW_BYTES => Ok(schema),
-            bytes => Err(Error::invalid(format!(
-                "a row takes at least {bytes} bytes, more than the limit of {MAX_ROW_BYTES}"
-            ))),
-        }
+        let ancestors = schema.history.ids.iter().filter(|ancestor| **ancestor != id);
+        schema.layouts = ancestors.map(|ancestor| schema.ancestor_layout(*ancestor)).collect();
+        schema.layouts.push(layout);
+        Ok(schema)
+    }
+}
+
+impl From<Schema> for History {
+    fn from(schema: Schema) -> Self {
+        schema.history
     }
 }
 
@@ -393,15 +387,6 @@ fn validate(column: &Column) -> Result<()> {
     }
 }
 
-/// Refuses a column that an evolved schema defines differently.
-fn same(old: &Column, new: &Column) -> Result<()> {
-    if old == new {
-        return Ok(());
-    }
-    Err(Error::invalid(format!("the column `{}` differs from the stored schema's", old.name))
-        .hint("a schema evolves by adding nullable columns; existing ones keep type, null and range"))
-}
-
 /// The sort key of a name. With its length first, most steps of a search compare no bytes.
 fn name_order(name: &str) -> (usize, &str) {
     (name.len(), name)
@@ -419,49 +404,25 @@ fn by_name(columns: &[Column]) -> Result<Vec<u16>> {
     }
 }
 
-/// The slot of each column, and the layout of each schema version. `in_order` has the slots of the columns in
-/// `order`.
-fn lay_out(
-    columns: &[Column],
-    order: &[u16],
-    in_order: &[(Slot, Layout)],
-    keys_only: Option<SchemaId>,
-) -> (Vec<Slot>, Vec<Layout>) {
-    let column = |at: &u16| &columns[usize::from(*at)];
-
-    let mut by_column: Vec<(u16, Slot)> =
-        order.iter().copied().zip(in_order.iter().map(|(slot, _)| *slot)).collect();
-    by_column.sort_by_key(|(at, _)| *at);
-
-    // The layout of a schema version is the one that ends with the last column that it added.
-    let mut layouts = Vec::from_iter(keys_only.map(|id| Layout::new(id, 0, 0, 0)));
-    for (at, (_, layout)) in order.iter().zip(in_order) {
-        let layout = Layout { schema: column(at).since, ..*layout };
-        match layouts.last_mut() {
-            Some(last) if last.schema == layout.schema => *last = layout,
-            _ => layouts.push(layout),
+/// For each of these slots, which are in slot order, and for their end: the length of the fixed section
+/// before it, and the number of variable elements.
+fn starts(in_order: &[Slot]) -> Vec<[u32; 2]> {
+    let mut fixed_bytes = 0;
+    let mut variables = 0;
+    let mut starts = vec![[0, 0]];
+    for slot in in_order {
+        match slot.kind.fixed_bytes() {
+            Some(len) => fixed_bytes += len as u32,
+            None => variables += 1,
         }
+        starts.push([fixed_bytes, variables]);
     }
-    (by_column.into_iter().map(|(_, slot)| slot).collect(), layouts)
+    starts
 }
 
 /// The indices of the columns that satisfy `member`.
 fn listed(columns: &[Column], member: fn(&Column) -> bool) -> Vec<u16> {
     (0..columns.len() as u16).filter(|at| member(&columns[usize::from(*at)])).collect()
-}
-
-impl TryFrom<Parts> for Schema {
-    type Error = Error;
-
-    fn try_from(parts: Parts) -> Result<Self> {
-        Schema::from_columns(parts.id, parts.keys_only, parts.columns)
-    }
-}
-
-impl From<Schema> for Parts {
-    fn from(schema: Schema) -> Self {
-        Parts { id: schema.id, keys_only: schema.keys_only(), columns: schema.columns }
-    }
 }
 
 #[cfg(test)]
@@ -473,9 +434,9 @@ mod tests {
     fn a_row_without_columns_stays_readable_when_the_schema_gains_some() {
         let keys = Schema::new(SchemaId(1), Vec::new()).unwrap();
         let row = crate::row::Builder::new(&keys).finish().unwrap();
-        let noted = keys.evolve(SchemaId(3), vec![Column::new("note", Kind::Str).nullable()]).unwrap();
+        let noted = keys.evolve(SchemaId(3), vec![Column::new("note", Kind::Str).nullable()], &[]).unwrap();
         for (schema, nulls) in [(keys, 0), (noted, 1)] {
-            let stored = Schema::try_from(Parts::from(schema)).unwrap();
+            let stored = Schema::try_from(History::from(schema)).unwrap();
             assert!(RowRef::new(&stored, &row).unwrap().values().eq(vec![Scalar::Null; nulls]));
         }
     }
@@ -542,7 +503,7 @@ mod tests {
         columns.insert(2, Column::new("extra", Kind::Str).nullable());
         columns.insert(2, Column::new("count", Kind::I64).nullable());
         columns.push(Column::score("second", Kind::F64));
-        old.evolve(SchemaId(9), columns).unwrap()
+        old.evolve(SchemaId(9), columns, &[]).unwrap()
     }
 
     #[test]
@@ -575,7 +536,7 @@ mod tests {
         let mut columns = old.columns().to_vec();
         columns[..old.data_columns()].reverse();
         columns.insert(1, Column::new("extra", Kind::I64).nullable());
-        let new = old.evolve(SchemaId(9), columns).unwrap();
+        let new = old.evolve(SchemaId(9), columns, &[]).unwrap();
         let bytes = samples::row(&old);
         let before = RowRef::new(&old, &bytes).unwrap();
         let after = RowRef::new(&new, &bytes).unwrap();
@@ -598,22 +559,18 @@ mod tests {
     }
 
     #[test]
-    fn evolution_only_adds_nullable_columns() {
+    fn evolution_refuses_what_stored_rows_do_not_fit() {
         let old = samples::schema();
         let refusal = |change: fn(&mut Vec<Column>)| {
             let mut columns = old.columns().to_vec();
             change(&mut columns);
-            old.evolve(SchemaId(9), columns).unwrap_err().message.into_owned()
+            old.evolve(SchemaId(9), columns, &[]).unwrap_err().message.into_owned()
         };
-        assert_eq!(refusal(|_| ()), "the schema adds no column");
         assert_eq!(refusal(|columns| drop(columns.remove(0))), "the column `flag` is missing");
-        assert_eq!(
-            refusal(|columns| columns[0].kind = Kind::I32),
-            "the column `flag` differs from the stored schema's"
-        );
+        assert_eq!(refusal(|columns| columns[0].kind = Kind::I32), "the column `flag` is bool, not i32");
         assert_eq!(
             refusal(|columns| columns.insert(0, Column::new("new", Kind::I32))),
-            "the new column `new` is not nullable"
+            "the new column `new` is not nullable: stored rows lack it"
         );
     }
 }

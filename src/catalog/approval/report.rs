@@ -5,16 +5,26 @@ use std::collections::BTreeMap;
 use embergrid_api::{
     admin::Done,
     report::change::{ChangeSummary, ResourceDifference},
-    resource::{Json, Resource, binding::BindingSpec, diff, toml_file},
+    resource::{Json, Resource, binding::BindingSpec, diff, map::MapSpec, toml_file},
 };
 use embergrid_types::Result;
 use serde::Serialize;
 
 use super::{
     PendingChange,
-    serving::{Difference, Serving, ServingBinding, ServingCandidate, ServingRevision},
+    serving::{Difference, Serving, ServingBinding, ServingCandidate, ServingMap, ServingRevision},
 };
 use crate::{access::user::Action, command::Command};
+
+/// A map as a diff shows it.
+#[derive(Serialize)]
+struct ShownMap<'a> {
+    #[serde(flatten)]
+    spec: &'a MapSpec,
+    /// One text, because a diff compares arrays as sets, and a name can be dropped twice.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    dropped_columns: Option<String>,
+}
 
 /// A revision of a binding as a diff shows it: its spec, and what a diff of specs would miss.
 #[derive(Serialize)]
@@ -72,7 +82,18 @@ impl PendingChange {
             Command::Delete { kind, .. } => (format!("delete {kind}"), false),
             _ => ("another request".to_owned(), false),
         };
+        let request = match &self.command {
+            Command::Apply(set) if !set.dropped.is_empty() => format!("{request} --drop"),
+            _ => request,
+        };
         if is_forced { format!("{request} --force") } else { request }
+    }
+}
+
+impl ServingMap {
+    fn show(&self) -> Json {
+        let dropped_columns = if self.dropped.is_empty() { None } else { Some(self.dropped.join(", ")) };
+        Json::of(&ShownMap { spec: &self.spec, dropped_columns })
     }
 }
 
@@ -81,11 +102,11 @@ impl Difference {
         // The new side of a binding is its candidate, if it has one. So the approver of each step of a
         // rollout sees all that the candidate changes, and not only its share of the traffic.
         let before = self.before.as_ref().map(|side| match side {
-            Serving::Map(spec) => Json::of(spec),
+            Serving::Map(map) => map.show(),
             Serving::Binding(binding) => binding.show(&binding.stable),
         });
         let after = match &self.after {
-            Some(Serving::Map(spec)) => Json::of(spec),
+            Some(Serving::Map(map)) => map.show(),
             Some(Serving::Binding(binding)) => binding.show(binding.newest()),
             None => Json::of(&Done {}),
         };

@@ -52,8 +52,16 @@ pub(crate) struct Difference {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Serving {
-    Map(Box<MapSpec>),
+    Map(Box<ServingMap>),
     Binding(Box<ServingBinding>),
+}
+
+/// The definition of a map.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct ServingMap {
+    pub(super) spec: MapSpec,
+    /// The columns that it has ever dropped. The spec does not show the drop of a retired one.
+    pub(super) dropped: Vec<String>,
 }
 
 /// The revisions of a binding that serve, or will without a further request.
@@ -194,7 +202,9 @@ fn serving(
     let maps = with_dependencies(catalog, maps);
     let mut resources = BTreeMap::new();
     for map in maps.values() {
-        resources.insert((MapSpec::KIND, map.name.as_str()), Serving::Map(Box::new(map.spec())));
+        let dropped = map.schema().into_iter().flat_map(|schema| schema.history().dropped());
+        let serving = ServingMap { spec: map.spec(), dropped: dropped.map(str::to_owned).collect() };
+        resources.insert((MapSpec::KIND, map.name.as_str()), Serving::Map(Box::new(serving)));
     }
 
     for binding in catalog.bindings().filter(|binding| maps.contains_key(&binding.map)) {

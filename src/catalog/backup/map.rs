@@ -201,7 +201,7 @@ fn renamed_map(map: &Map, names: &BTreeMap<&str, String>) -> Map {
     for section in &mut map.enrichment.sections {
         match section {
             Section::Lookup(lookup) => rename(&mut lookup.map),
-            Section::Windows(_) => {}
+            Section::Windows(_) | Section::Dropped => {}
         }
     }
     map

@@ -11,6 +11,7 @@
 
 use std::fmt;
 
+use embergrid_base::row::Kind;
 use embergrid_types::{Error, Result, canonical_label, class_number, is_same_class, named_class, nearest};
 use serde::{Deserialize, Serialize};
 
@@ -62,6 +63,13 @@ pub struct Location {
     pub is_complement: bool,
     /// The length of the quantity, if it is a vector.
     pub vector_len: Option<u32>,
+}
+
+impl Location {
+    /// The type of column that holds the quantity without a conversion.
+    pub fn column_kind(self, model: &ModelVersion) -> Kind {
+        self.vector_len.map_or(model.outputs[self.output].kind.column_kind(), Kind::Vector)
+    }
 }
 
 impl Quantity {

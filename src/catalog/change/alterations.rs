@@ -7,8 +7,10 @@
 //!
 //! Numbered rules are those of `src/docs/internals/protocol.md`.
 
+use std::collections::BTreeSet;
+
 use embergrid_base::row::{
-    Column, Expiry, duration,
+    Column, Expiry, Kind, duration,
     enrichment::{Enrichment, Lookup},
     rolling_file::{Aggregate, FutureEvents, Rolling},
     schema_file::WhenFull,
@@ -20,14 +22,17 @@ use crate::map::Map;
 
 /// One sentence for each difference between two definitions of a map.
 pub(crate) fn describe(before: &Map, after: &Map) -> Vec<String> {
-    let mut changes = vec![
+    let mut changes = relaxed_columns(before, after);
+    changes.extend([
+        dropped(before, after),
+        redefined(before, after),
         columns(before, after),
         ttl(before.expiry, after.expiry),
         max_idle(before.expiry, after.expiry),
         max_memory(before, after),
         requires_approval(before, after),
         conversion(before, after),
-    ];
+    ]);
 
     if let (Some(old), Some(new)) = (&before.rolling, &after.rolling) {
         let has_quantile = before.features().any(|feature| feature.aggregate == Aggregate::Quantile);
@@ -36,24 +41,96 @@ pub(crate) fn describe(before: &Map, after: &Map) -> Vec<String> {
 
     let old = &before.enrichment;
     let new = &after.enrichment;
-    changes.extend([
-        labels(old, new),
-        deadline(old, new),
-        retired(before, after),
-        added_features(before, after),
-    ]);
+    changes.extend([labels(old, new), deadline(old, new), retired(before, after)]);
+
+    // The rest is about stored rows, and a map is frozen only if it has none.
+    if before.freeze.is_some() {
+        return changes.into_iter().flatten().collect();
+    }
+
+    changes.push(added_features(before, after));
     for lookup in new.lookups() {
-        changes.extend([static_setting(old, lookup), copies(before, lookup)]);
+        changes.extend([static_setting(old, lookup), copies(before, after, lookup)]);
     }
     changes.extend([computed(before, after), replay(before, after)]);
 
     changes.into_iter().flatten().collect()
 }
 
+/// Describes each column that has become nullable, wider or less bounded.
+fn relaxed_columns(before: &Map, after: &Map) -> Vec<Option<String>> {
+    let (Some(old_schema), Some(new_schema)) = (before.schema(), after.schema()) else { return Vec::new() };
+
+    let mut changes = Vec::new();
+    for old in old_schema.columns() {
+        let Some(new) = new_schema.named(&old.name).filter(|new| new.since() == old.since()) else {
+            continue;
+        };
+        let name = &new.name;
+        if new.kind != old.kind {
+            let effect = match new.kind {
+                Kind::F64 => {
+                    "stored values stay exactly as they are, so a stored 0.1 reads as 0.10000000149011612: \
+                     conditions and `distinct` features tell it from a new 0.1"
+                }
+                _ => "stored rows keep their values",
+            };
+            changes.push(setting(name, old.kind.to_string(), new.kind.to_string(), effect));
+        }
+        if new.nullable != old.nullable {
+            changes.push(Some(format!(
+                "`{name}` is nullable now: stored rows keep their values; readers, rules and models may meet a null"
+            )));
+        }
+        if (new.min, new.max) != (old.min, old.max) {
+            let (old, new) = (old.bounds(), new.bounds());
+            changes
+                .push(Some(format!("`{name}` takes {new}, and took {old}: stored rows keep their values")));
+        }
+    }
+    changes
+}
+
+/// Describes the columns that are gone.
+fn dropped(before: &Map, after: &Map) -> Option<String> {
+    let schema = after.schema()?;
+    let gone = after.dropped_since(before).into_iter().filter(|name| schema.column(name).is_none());
+    Some(format!("dropped {}: {}", names(gone)?, loss(before)))
+}
+
+/// Describes the columns that were dropped and added again. Other sentences say how they get their new
+/// values.
+fn redefined(before: &Map, after: &Map) -> Option<String> {
+    let schema = after.schema()?;
+    let added = after.dropped_since(before).into_iter().filter(|name| schema.column(name).is_some());
+    Some(format!("redefined {}: {}", names(added)?, loss(before)))
+}
+
+/// What a map loses with a column.
+fn loss(map: &Map) -> &'static str {
+    let has_scores = map.schema().is_some_and(|schema| schema.columns().iter().any(|column| column.is_score));
+    if map.freeze.is_some() {
+        "the map is empty, so nothing is lost"
+    } else if has_scores {
+        "the stored values are lost; any score or decision that rests on them stays, but can no longer be explained"
+    } else {
+        "the stored values are lost"
+    }
+}
+
+/// The derived columns that `before` has filled, and whose stored values `after` keeps.
+fn kept_columns(before: &Map, after: &Map) -> BTreeSet<String> {
+    let mut kept = before.active_columns();
+    for name in after.dropped_since(before) {
+        kept.remove(name);
+    }
+    kept
+}
+
 fn columns(before: &Map, after: &Map) -> Option<String> {
     let old = before.schema()?;
     let new = after.schema()?;
-    let is_added = |column: &&Column| !column.is_derived && old.column(&column.name).is_none();
+    let is_added = |column: &&Column| !column.is_derived && column.since() > old.id();
     let names = names(new.columns().iter().filter(is_added).map(|column| &column.name))?;
     Some(format!("added {names}: stored rows have null there"))
 }
@@ -181,8 +258,8 @@ fn static_setting(old: &Enrichment, lookup: &Lookup) -> Option<String> {
 }
 
 /// Describes the columns that a lookup newly copies from another map.
-fn copies(before: &Map, lookup: &Lookup) -> Option<String> {
-    let known = before.active_columns();
+fn copies(before: &Map, after: &Map, lookup: &Lookup) -> Option<String> {
+    let known = kept_columns(before, after);
     let added: Vec<String> = lookup.column_names().filter(|name| !known.contains(name)).collect();
     let effect = if lookup.is_static {
         "a job looks up the values for stored rows"
@@ -193,7 +270,7 @@ fn copies(before: &Map, lookup: &Lookup) -> Option<String> {
 }
 
 fn computed(before: &Map, after: &Map) -> Option<String> {
-    let known = before.active_columns();
+    let known = kept_columns(before, after);
     let computed = after.enrichment.active_computed().map(|column| &column.name);
     let names = names(computed.filter(|name| !known.contains(*name)))?;
     Some(format!("added {names}: a job computes the values for stored rows"))
@@ -209,7 +286,7 @@ fn replay(before: &Map, after: &Map) -> Option<String> {
 
 /// Describes the columns whose definitions were removed. They stay in the schema, but are no longer filled.
 fn retired(before: &Map, after: &Map) -> Option<String> {
-    let old = before.active_columns();
+    let old = kept_columns(before, after);
     let new = after.active_columns();
     let columns = before.schema()?.columns().iter().map(|column| &column.name);
     let names = names(columns.filter(|name| old.contains(*name) && !new.contains(*name)))?;
@@ -254,7 +331,7 @@ fn time_or_none(ms: Option<u64>) -> String {
 }
 
 /// Formats a list of names. Returns `None` if it is empty.
-fn names<'a>(names: impl Iterator<Item = &'a String>) -> Option<String> {
-    let listed = listing(names.map(String::as_str));
+fn names<'a, S: AsRef<str> + ?Sized + 'a>(names: impl Iterator<Item = &'a S>) -> Option<String> {
+    let listed = listing(names.map(S::as_ref));
     if listed.is_empty() { None } else { Some(listed) }
 }

@@ -13,25 +13,31 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use embergrid_api::resource::binding::{BindingFile, BindingSpec, ModelReference, Target};
+use embergrid_api::resource::{
+    Spec,
+    binding::{BindingFile, BindingSpec, ModelReference, Target},
+    map::MapSpec,
+};
+use embergrid_base::row::{Column, Kind};
 use embergrid_definitions::expr::Predicate;
 use embergrid_types::{BindingId, Error, Result};
 
 use super::{
-    jobs, listing,
+    jobs, listing, maps,
     models::{check_deployed, forget_references},
     take,
 };
 use crate::{
-    binding::{Binding, rollout::Candidate},
+    binding::{Binding, quantity::Quantity, rollout::Candidate},
     limits::MAX_BINDINGS_OF_A_MAP,
     map::Map,
     model::ModelVersion,
     state::Catalog,
 };
 
-/// Adds or replaces a binding. The caller must call [`claim_columns`] afterwards.
-pub(crate) fn apply(catalog: &mut Catalog, file: BindingFile) -> Result<()> {
+/// Adds or replaces a binding, and adds the score columns that its map lacks. `dropped` are the columns that
+/// the same command drops from that map. The caller must call [`claim_columns`] afterwards.
+pub(crate) fn apply(catalog: &mut Catalog, file: BindingFile, dropped: &[String]) -> Result<()> {
     // A binding that moves to another map is treated as a new one.
     let map = catalog.map(&file.spec.map)?.id;
     let before = catalog.stored.bindings.get(&file.name).filter(|before| before.map == map).cloned();
@@ -43,6 +49,8 @@ pub(crate) fn apply(catalog: &mut Catalog, file: BindingFile) -> Result<()> {
         return Err(in_rollout(candidate, "its definition cannot change"));
     }
 
+    check_not_dropped(&file.spec, dropped)?;
+    add_missing_scores(catalog, &file.spec)?;
     let mut binding = define(catalog, file, before, before)?;
     if let Some(before) = before {
         // A version that a promotion or a rollback has pinned stays pinned while the spec keeps naming it.
@@ -52,6 +60,51 @@ pub(crate) fn apply(catalog: &mut Catalog, file: BindingFile) -> Result<()> {
     }
     install(catalog, binding);
     Ok(())
+}
+
+/// Refuses to drop a column that a binding writes, even if the name is added again.
+pub(crate) fn check_not_dropped(spec: &BindingSpec, dropped: &[String]) -> Result<()> {
+    match spec.columns().find(|column| dropped.contains(column)) {
+        Some(column) => {
+            Err(Error::conflict(format!("it writes the column `{column}`, which is to be dropped"))
+                .hint("drop the column together with a definition of the binding that does not write it"))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Adds the columns that a spec writes and its map lacks. An output has the type that the model gives it, and
+/// outcomes, rules and reasons are texts.
+fn add_missing_scores(catalog: &mut Catalog, spec: &BindingSpec) -> Result<()> {
+    let map = catalog.map(&spec.map)?.clone();
+    map.check_writable()?;
+
+    let mut scores = Vec::new();
+    for column in missing_columns(&map, spec) {
+        let kind = match (&spec.model, spec.outputs.get(column)) {
+            (Some(model), Some(output)) => {
+                let version = resolve(catalog, model)?;
+                let location = Quantity::select_for(column, output, &version)
+                    .and_then(|quantity| quantity.locate(&version))
+                    .map_err(|error| error.within(format_args!("[outputs] {column}")))?;
+                location.column_kind(&version)
+            }
+            _ => Kind::Str,
+        };
+        scores.push(Column::score(column, kind));
+    }
+    if scores.is_empty() {
+        return Ok(());
+    }
+
+    maps::add_scores(catalog, &map, scores)?;
+    catalog.resource_versions.record(MapSpec::KIND, &map.name, catalog.version);
+    Ok(())
+}
+
+/// The columns that a spec writes, and that a feature map does not have.
+pub(crate) fn missing_columns<'a>(map: &'a Map, spec: &'a BindingSpec) -> impl Iterator<Item = &'a String> {
+    spec.columns().filter(|column| map.schema().is_some_and(|schema| schema.column(column).is_none()))
 }
 
 /// Builds the next revision of a binding, without its former definitions, and does not store it.
@@ -165,12 +218,13 @@ fn check_outputs(map: &Map, spec: &BindingSpec) -> Result<()> {
     })?;
 
     for column in spec.columns() {
+        // Only an apply adds columns, so a candidate may still lack one.
         if schema.columns()[schema.require(column)?].is_score {
             continue;
         }
         let scores: Vec<_> = schema.columns().iter().filter(|column| column.is_score).collect();
         let hint = if scores.is_empty() {
-            format!("declare it under `scores` in the schema of `{}`", map.name)
+            format!("choose a name that no column of `{}` has", map.name)
         } else {
             format!("the scores are {}", listing(scores.iter().map(|score| score.name.as_str())))
         };

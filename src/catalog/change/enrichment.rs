@@ -3,7 +3,8 @@
 //! from another partition: either the windows of another entity, or a *lookup*, which copies columns of
 //! another map's row.
 //!
-//! Stored rows hold the values of these definitions, so none is ever redefined. One that a new file lacks is
+//! Stored rows hold the values of these definitions, so none is redefined in place: `dropping` has already
+//! dropped those that a file redefines. One that a new file lacks is
 //! *retired*: its column stays, and is no longer filled. One that a later file has again is *revived*
 //! (protocol rules 66 to 68).
 //!
@@ -17,29 +18,33 @@ use embergrid_base::row::{
     Kind, Schema,
     enrichment::{Computed, Enrichment, Lookup, Section, Windows},
     label::time_columns,
-    rolling_file::Rolling,
 };
 use embergrid_types::{Error, Result, SchemaId};
 
-use super::{features, maps::KEEP_HINT};
+use super::features;
 use crate::{map::Map, state::Catalog};
 
-const NEW_NAME_HINT: &str = "stored rows may hold its values: give the new definition a new name";
-
 /// Merges the enrichment of a file into the present one: parts that the file lacks are retired, and its new
-/// ones are appended. `next` is the id of the next schema, which dates the parts that are revived.
-pub(super) fn evolve(present: &Enrichment, requested: &Enrichment, next: SchemaId) -> Result<Enrichment> {
+/// ones are appended. `next` is the id of the next schema, which dates the parts that are revived. `map`
+/// names the map in hints.
+pub(super) fn evolve(
+    present: &Enrichment,
+    requested: &Enrichment,
+    next: SchemaId,
+    map: &str,
+) -> Result<Enrichment> {
     if let Some(label) = present.labels.iter().find(|label| !requested.labels.contains(label)) {
-        return Err(
-            Error::conflict(format!("the column `{label}` is a label, which cannot change")).hint(KEEP_HINT)
-        );
+        return Err(Error::conflict(format!(
+            "the column `{label}` is a label, and the file lacks that label"
+        ))
+        .hint(format!("keep it as a label, or discard its stored values with `--drop {map}.{label}`")));
     }
 
     Ok(Enrichment {
         labels: union(&present.labels, &requested.labels),
         deadline_ms: requested.deadline_ms,
-        sections: evolve_sections(present, requested, next)?,
-        computed: evolve_computed(&present.computed, &requested.computed, next)?,
+        sections: evolve_sections(present, requested, next, map)?,
+        computed: evolve_computed(&present.computed, &requested.computed, next),
         ready: present.ready,
         horizons: present.horizons.clone(),
     })
@@ -51,7 +56,12 @@ fn union(present: &[String], requested: &[String]) -> Vec<String> {
 }
 
 /// Evolves each present section in its place, and appends the new ones.
-fn evolve_sections(present: &Enrichment, requested: &Enrichment, next: SchemaId) -> Result<Vec<Section>> {
+fn evolve_sections(
+    present: &Enrichment,
+    requested: &Enrichment,
+    next: SchemaId,
+    map: &str,
+) -> Result<Vec<Section>> {
     let mut sections = Vec::new();
     for known in &present.sections {
         let evolved = match known {
@@ -62,8 +72,9 @@ fn evolve_sections(present: &Enrichment, requested: &Enrichment, next: SchemaId)
             }
             Section::Lookup(known) => {
                 let kept = requested.lookups().find(|lookup| lookup.name == known.name);
-                evolve_lookup(known, kept, next).map(Section::Lookup)
+                evolve_lookup(known, kept, next, map).map(Section::Lookup)
             }
+            Section::Dropped => Ok(Section::Dropped),
         };
         sections.push(evolved.map_err(|error| error.within(known))?);
     }
@@ -73,15 +84,15 @@ fn evolve_sections(present: &Enrichment, requested: &Enrichment, next: SchemaId)
     Ok(sections)
 }
 
-/// Evolves one lookup, which is retired if the file lacks it. A lookup may gain columns, but not lose any.
-fn evolve_lookup(known: &Lookup, requested: Option<&Lookup>, next: SchemaId) -> Result<Lookup> {
+/// Evolves one lookup, which is retired if the file lacks it. A lookup loses a column only if that is
+/// dropped.
+fn evolve_lookup(known: &Lookup, requested: Option<&Lookup>, next: SchemaId, map: &str) -> Result<Lookup> {
     let Some(requested) = requested else { return Ok(Lookup { is_retired: true, ..known.clone() }) };
-    if requested.map != known.map || requested.key != known.key {
-        return Err(Error::conflict("its `map` and its `key` cannot change").hint(NEW_NAME_HINT));
-    }
     if let Some(lost) = known.columns.iter().find(|column| !requested.columns.contains(column)) {
-        return Err(Error::conflict(format!("`columns` lacks `{lost}`"))
-            .hint("a lookup can only gain columns: put it back, or give the lookup a new name"));
+        return Err(Error::conflict(format!("`columns` lacks `{lost}`")).hint(format!(
+            "put it back, or discard the stored copies with `--drop {map}.{}`",
+            known.copy_of(lost)
+        )));
     }
 
     // A lookup that becomes static counts as revived too, because stored rows may now take its values.
@@ -91,13 +102,10 @@ fn evolve_lookup(known: &Lookup, requested: Option<&Lookup>, next: SchemaId) -> 
 }
 
 /// Retires or revives each present computed column, and appends the new ones.
-fn evolve_computed(present: &[Computed], requested: &[Computed], next: SchemaId) -> Result<Vec<Computed>> {
+fn evolve_computed(present: &[Computed], requested: &[Computed], next: SchemaId) -> Vec<Computed> {
     let mut computed = Vec::new();
     for known in present {
         let kept = requested.iter().find(|column| column.name == known.name);
-        if kept.is_some_and(|kept| kept.expression != known.expression) {
-            return Err(Error::conflict(format!("the {known} has another expression")).hint(NEW_NAME_HINT));
-        }
         let is_revived = known.is_retired && kept.is_some();
         let revived_at = if is_revived { Some(next) } else { known.revived_at };
         computed.push(Computed { is_retired: kept.is_none(), revived_at, ..known.clone() });
@@ -105,32 +113,17 @@ fn evolve_computed(present: &[Computed], requested: &[Computed], next: SchemaId)
 
     let is_new = |column: &&Computed| present.iter().all(|known| known.name != column.name);
     computed.extend(requested.iter().filter(is_new).cloned());
-    Ok(computed)
-}
-
-/// Checks that each derived column has one definition, counting retired ones. For example, a file cannot
-/// replace a rolling feature by a computed column of the same name.
-pub(super) fn check_owners(rolling: Option<&Rolling>, enrichment: &Enrichment) -> Result<()> {
-    // A revived feature repeats the name of the retired one that it continues, so it is left out.
-    let features = rolling.into_iter().flat_map(|rolling| &rolling.features);
-    let features = features.chain(enrichment.features()).filter(|feature| feature.revived_at.is_none());
-    let copies = enrichment.sections.iter().filter_map(Section::lookup).flat_map(Lookup::column_names);
-    let computed = enrichment.computed.iter().map(|column| column.name.clone());
-
-    let mut seen = BTreeSet::new();
-    for name in features.map(|feature| feature.name.clone()).chain(copies).chain(computed) {
-        if let Some(name) = seen.replace(name) {
-            return Err(
-                Error::conflict(format!("the column `{name}` has another definition")).hint(NEW_NAME_HINT)
-            );
-        }
-    }
-    Ok(())
+    computed
 }
 
 /// Refuses a new label whose time column, which says when a boolean label changed, exists already. Nobody has
 /// checked the stored values of that column, and each would count as an event.
-pub(super) fn check_new_labels(schema: &Schema, present: &Enrichment, requested: &Enrichment) -> Result<()> {
+pub(super) fn check_new_labels(
+    schema: &Schema,
+    dropped: &[String],
+    present: &Enrichment,
+    requested: &Enrichment,
+) -> Result<()> {
     for label in &requested.labels {
         let is_new = !present.labels.contains(label);
         let is_bool = schema.named(label).is_none_or(|column| column.kind == Kind::Bool);
@@ -139,7 +132,7 @@ pub(super) fn check_new_labels(schema: &Schema, present: &Enrichment, requested:
         }
 
         for (time, _) in time_columns(label) {
-            if schema.column(&time).is_some() {
+            if schema.column(&time).is_some() && !dropped.contains(&time) {
                 return Err(Error::conflict(format!(
                     "`{label}` cannot become a label, because the map already has the column `{time}`"
                 ))

@@ -1,9 +1,10 @@
 //! The evolution of a map's rolling features, the aggregates over the earlier events of a row's entity.
 //!
 //! Stored rows and window states (the summaries of each entity's events) hold the values of a feature, so its
-//! definition never changes. When a user applies the map's file again, a feature that the file lacks is
-//! *retired*: it keeps its place in the list and its column, and is no longer computed. If a later file has
-//! it again, it is *revived* as a new item at the end of the list (protocol rules 36 and 52).
+//! definition never changes in place: `dropping` has already dropped those that a file redefines. When a user
+//! applies the map's file again, a feature that the file lacks is *retired*: it keeps its place in the list
+//! and its column, and is no longer computed. If a later file has it again, it is *revived* as a new item at
+//! the end of the list (protocol rules 36 and 52).
 //!
 //! Numbered rules are those of `src/docs/internals/protocol.md`.
 
@@ -56,9 +57,8 @@ pub(super) fn evolve_list(
 
     for feature in requested {
         // A feature that was revived is listed several times, and the last item is the current one.
-        match present.iter().rfind(|known| known.name == feature.name) {
+        match present.iter().rfind(|known| known.name == feature.name && !known.is_dropped()) {
             None => features.push(feature.clone()),
-            Some(known) if !known.is_defined_as(feature) => return Err(redefined(known)),
             Some(known) if known.is_retired => {
                 features.push(Feature { revived_at: Some(next), ..feature.clone() })
             }
@@ -68,25 +68,25 @@ pub(super) fn evolve_list(
 
     if features.len() > MAX_EVER_ADDED {
         return Err(Error::invalid(format!(
-            "it may have {MAX_EVER_ADDED} rolling features, retired ones included"
+            "it may have {MAX_EVER_ADDED} rolling features, retired and dropped ones included"
         ))
         .hint("load its rows into a new map"));
     }
     Ok(features)
 }
 
-fn redefined(known: &Feature) -> Error {
-    Error::conflict(format!("the rolling feature `{}` has another definition", known.name))
-        .hint("stored rows may hold its values: give the new definition a new name")
-}
-
 /// Completes the schema of a file with the generated columns (features and scores) that the map has and the
-/// file omits. Such columns stay in the schema when their definition is gone.
-pub(super) fn with_generated_columns(requested: &Schema, present: &Schema) -> Result<Schema> {
+/// file omits. Such columns stay in the schema when their definition is gone, unless they are `dropped`.
+pub(super) fn with_generated_columns(
+    requested: &Schema,
+    present: &Schema,
+    dropped: &[String],
+) -> Result<Schema> {
     let omitted = present
         .columns()
         .iter()
-        .filter(|column| column.is_generated() && requested.column(&column.name).is_none());
+        .filter(|column| column.is_generated() && requested.column(&column.name).is_none())
+        .filter(|column| !dropped.contains(&column.name));
     let mut columns: Vec<_> = requested.columns().iter().chain(omitted).cloned().collect();
     // A schema has the columns that clients write first, then the derived ones, and the scores last.
     cold_sort_by_key(&mut columns, |column| (column.is_score, column.is_derived));

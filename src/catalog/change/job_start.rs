@@ -76,6 +76,13 @@ pub(crate) fn start(catalog: &mut Catalog, mut new: NewJob) -> Change {
             Some(first) => jobs::answer(first, JobState::Running),
             None => add(catalog, new, &erasures::STAGES, None),
         },
+        JobTask::Compact => {
+            // The partitions that an earlier compaction has finished may hold the columns that are dropped
+            // now.
+            let is_earlier = |job: &Job| job.map == map.id && job.task == JobTask::Compact;
+            jobs::fail(catalog, is_earlier, "a later compaction has taken over");
+            add(catalog, new, &[JobStage::Compact], None)
+        }
         JobTask::Backfill { features, recompute } => {
             start_backfill(catalog, &map, &features.clone(), *recompute, new)
         }

@@ -17,31 +17,45 @@ use embergrid_base::row::{
 };
 use embergrid_types::{Error, KeyKind, Result, SchemaId};
 
-use super::maps;
+use super::maps::{self, Consent};
 use crate::{map::Map, state::Catalog};
 
-/// Refuses a definition of the parent that takes anything away from its latest map.
-pub(super) fn check_kept(parent: &Map, file: &MapFile) -> Result<()> {
+/// Refuses a definition of the parent that no longer declares its latest map.
+pub(super) fn check_declared(parent: &Map, file: &MapFile) -> Result<()> {
     let Some(present) = parent.latest() else { return Ok(()) };
-    let lost = match file.latest() {
-        None => "[rolling.latest] is missing".to_owned(),
-        Some(requested) if requested.map != present.map => "[rolling.latest] names another map".to_owned(),
-        Some(requested) if requested.silent_after_ms.is_none() && present.silent_after_ms.is_some() => {
-            "[rolling.latest] lacks `silent_after`".to_owned()
-        }
-        Some(requested) => match present.columns.iter().find(|name| !requested.columns.contains(name)) {
-            Some(name) => format!("[rolling.latest] lacks the column `{name}`"),
-            None => return Ok(()),
-        },
-    };
-    Err(Error::conflict(lost).hint(format!(
-        "put it back, or first run `embergrid delete map {}`, which deletes the latest rows",
-        present.map
-    )))
+    match file.latest() {
+        None => Err(loss(present, "is missing")),
+        Some(requested) if requested.map != present.map => Err(loss(present, "names another map")),
+        Some(_) => Ok(()),
+    }
 }
 
-/// Creates or extends the latest map of the map `name`, if that declares one.
-pub(super) fn define(catalog: &mut Catalog, name: &str) -> Result<()> {
+/// Refuses a definition of the parent that takes anything away from its latest map, apart from the copies
+/// of `dropped` columns.
+pub(super) fn check_kept(parent: &Map, file: &MapFile, dropped: &[String]) -> Result<()> {
+    check_declared(parent, file)?;
+    let (Some(present), Some(requested)) = (parent.latest(), file.latest()) else { return Ok(()) };
+
+    if requested.silent_after_ms.is_none() && present.silent_after_ms.is_some() {
+        return Err(loss(present, "lacks `silent_after`"));
+    }
+    match present.columns.iter().find(|name| !requested.columns.contains(name) && !dropped.contains(name)) {
+        Some(name) => Err(loss(present, &format!("lacks the column `{name}`"))),
+        None => Ok(()),
+    }
+}
+
+/// The refusal of a `[rolling.latest]` that has this `fault`.
+fn loss(present: &Latest, fault: &str) -> Error {
+    Error::conflict(format!("[rolling.latest] {fault}")).hint(format!(
+        "put it back, or first run `embergrid delete map {}`, which deletes the latest rows",
+        present.map
+    ))
+}
+
+/// Creates or extends the latest map of the map `name`, if that declares one. It loses its copies of the
+/// columns that were `dropped` from the parent.
+pub(super) fn define(catalog: &mut Catalog, name: &str, dropped: &[String]) -> Result<()> {
     let parent = catalog.map(name)?.clone();
     let Some(latest) = parent.latest() else { return Ok(()) };
     let file = file_of(&parent, latest).map_err(|error| error.within("[rolling.latest]"))?;
@@ -49,7 +63,11 @@ pub(super) fn define(catalog: &mut Catalog, name: &str) -> Result<()> {
     let before = catalog.map(&latest.map).ok().cloned();
     match &before {
         None => maps::add(catalog, &file, Some(parent.id))?,
-        Some(map) if map.latest_of == Some(parent.id) => maps::evolve(catalog, map, &file)?,
+        Some(map) if map.latest_of == Some(parent.id) => {
+            let is_copied = |name: &&String| map.schema().is_some_and(|schema| schema.column(name).is_some());
+            let copies: Vec<String> = dropped.iter().filter(is_copied).cloned().collect();
+            maps::evolve(catalog, map, &file, &copies)?
+        }
         Some(_) => {
             return Err(Error::conflict(format!(
                 "[rolling.latest] names the map `{}`, which exists",
@@ -109,16 +127,19 @@ fn copied_kind(parent: &Map, schema: &Schema, name: &str) -> Result<Kind> {
 
 /// Accepts a definition of a latest map that adds nothing to it, so that the output of `embergrid get` can be
 /// applied.
-pub(super) fn check_restated(map: &Map, file: &MapFile) -> Result<()> {
+pub(super) fn check_restated(map: &Map, file: &MapFile, consent: Consent<'_>) -> Result<()> {
     // The file may have the map's key and some of its columns, and no other setting.
     let key_name = map.key_name.clone();
     let key_kind = map.key_kind;
     let bare = MapFile { key_name, key_kind, schema: file.schema.clone(), ..MapFile::plain(&map.name) };
     let is_present = |requested: &Column| {
         let present = map.schema().and_then(|schema| schema.named(&requested.name));
-        !requested.is_affinity && present.is_some_and(|present| maps::changed(present, requested).is_none())
+        present.is_some_and(|present| present.is_defined_as(requested))
     };
-    if *file == bare && file.schema.as_ref().is_some_and(|schema| schema.columns().iter().all(is_present)) {
+    if consent.dropped.is_empty()
+        && *file == bare
+        && file.schema.as_ref().is_some_and(|schema| schema.columns().iter().all(is_present))
+    {
         return Ok(());
     }
     Err(Error::conflict("it is defined by [rolling.latest] of another map")
@@ -138,7 +159,8 @@ pub(super) fn undeclare(catalog: &mut Catalog, dropped: &Map) {
 /// Tells the user what a parent's new definition has done to its latest map. Returns `None` if it has done
 /// nothing.
 pub(crate) fn describe(before: Option<&Map>, after: &Map) -> Option<String> {
-    let old = before.and_then(Map::latest);
+    // A recreated map has a new latest map too.
+    let old = before.filter(|before| before.id == after.id).and_then(Map::latest);
     let new = after.latest()?;
     let effect = match old {
         None => "was created: an entity gets its row there with its next event",

@@ -2,8 +2,9 @@
 //!
 //! A user declares a map in a file, which is applied again after each edit. The first time creates the map.
 //! Later, [`evolve`] compares the file with the present definition. Stored rows are not rewritten, so it
-//! accepts only changes under which they stay valid: a map keeps all its schemas, and a new one can only add
-//! nullable columns. The key never changes.
+//! accepts only changes under which they stay valid: a column may be added if it is nullable, and may become
+//! nullable, wider or less bounded. A change that loses values needs the user's [`Consent`], and `dropping`
+//! works out which columns it concerns. The key never changes, unless the map is empty (see `recreation`).
 //!
 //! `features` and `enrichment` evolve the derived columns, which the grid fills: rolling features, values
 //! read from other partitions, and computed columns. One that a file no longer defines is *retired*, and an
@@ -12,14 +13,21 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use embergrid_base::row::{Column, Expiry, MAX_NAME_BYTES, Schema, schema_file::MapFile};
+use embergrid_base::row::{
+    Column, Expiry, MAX_NAME_BYTES, Schema,
+    schema_file::{MapFile, check_column},
+};
 use embergrid_definitions::{
     enrich::{Enricher, with_columns, with_event_columns},
     rolling::with_features,
 };
-use embergrid_types::{Error, KeyKind, MapId, Result, SchemaId};
+use embergrid_types::{Class, Error, KeyKind, MapId, Result, SchemaId};
 
-use super::{check_limit, enrichment, features, jobs, latest, take};
+use super::{
+    check_limit,
+    dropping::{self, Drops},
+    enrichment, features, jobs, latest, listing, recreation, take,
+};
 use crate::{
     job::{Job, JobTask},
     limits::MAX_MAPS,
@@ -28,11 +36,24 @@ use crate::{
 };
 
 /// The hint for a setting that cannot change.
-pub(super) const KEEP_HINT: &str =
-    "keep the value that `embergrid get map` prints. Dropping the map to redefine it deletes all its rows";
+pub(super) const KEEP_HINT: &str = "keep the value that `embergrid get map` prints, or export the rows, and load \
+                                    them into a new map; only on an empty map may anything change";
+
+/// The changes that lose stored values, as far as an apply allows them for one map.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Consent<'a> {
+    /// The columns to drop.
+    pub(crate) dropped: &'a [String],
+    /// Whether derived columns may be redefined.
+    pub(crate) may_redefine: bool,
+    /// The map is known to be empty if it is frozen with this token. Anything may change then.
+    pub(crate) freeze: Option<u64>,
+}
 
 /// Creates the map of a file, or alters the existing map of that name.
-pub(crate) fn apply(catalog: &mut Catalog, mut file: MapFile) -> Result<()> {
+pub(crate) fn apply(catalog: &mut Catalog, mut file: MapFile, consent: Consent<'_>) -> Result<()> {
+    keep_affinity(catalog, &mut file)?;
+
     // Add the derived columns to the file's schema: for rolling features, for events, and for enrichment.
     if let (Some(schema), Some(rolling)) = (&mut file.schema, &file.rolling) {
         *schema = with_features(schema, file.key_kind, rolling)?;
@@ -50,15 +71,106 @@ pub(crate) fn apply(catalog: &mut Catalog, mut file: MapFile) -> Result<()> {
         })?;
     }
 
-    match catalog.stored.map_ids.get(&file.map).and_then(|id| catalog.stored.maps.get(id)).cloned() {
-        Some(map) if map.latest_of.is_some() => return latest::check_restated(&map, &file),
-        Some(map) => {
-            latest::check_kept(&map, &file)?;
-            evolve(catalog, &map, &file)?;
-        }
-        None => add(catalog, &file, None)?,
+    let name = file.map.clone();
+    let Ok(map) = catalog.map(&name).cloned() else {
+        add(catalog, &file, None)?;
+        return latest::define(catalog, &name, &[]);
+    };
+    if map.latest_of.is_some() {
+        return latest::check_restated(&map, &file, consent);
     }
-    latest::define(catalog, &file.map)
+
+    // An empty map has no values to lose. With that consent, `alter` changes nothing if it fails.
+    let is_empty = map.freeze.is_some() && map.freeze == consent.freeze;
+    let consent = Consent { may_redefine: consent.may_redefine || is_empty, ..consent };
+    let dropped = match alter(catalog, &map, &file, consent) {
+        Ok(dropped) => dropped,
+        Err(error) if is_empty && error.class == Class::Conflict => {
+            recreation::recreate(catalog, &map, file, error)?;
+            Vec::new()
+        }
+        Err(error) => return Err(error),
+    };
+    latest::define(catalog, &name, &dropped)
+}
+
+/// A file without `[rolling]` keeps the settings of that table. So it also keeps the affinity that it may
+/// have left to `rolling.entity`.
+fn keep_affinity(catalog: &Catalog, file: &mut MapFile) -> Result<()> {
+    let Ok(map) = catalog.map(&file.map) else { return Ok(()) };
+    let (Some(present), Some(requested)) = (map.schema(), &mut file.schema) else { return Ok(()) };
+    if map.rolling.is_none() || requested.affinity().is_some() {
+        return Ok(());
+    }
+
+    let entity = present.affinity().and_then(|index| requested.column(&present.columns()[index].name));
+    if let Some(entity) = entity {
+        let mut columns = requested.columns().to_vec();
+        columns[entity].is_affinity = true;
+        *requested = Schema::new(requested.id(), columns)?;
+    }
+    Ok(())
+}
+
+/// Changes a map in place. Returns the names of the columns that this drops.
+fn alter(catalog: &mut Catalog, map: &Map, file: &MapFile, consent: Consent<'_>) -> Result<Vec<String>> {
+    check_same_key(map, file)?;
+    let Drops { columns: dropped, redefined } = dropping::find(map, file, consent.dropped)?;
+    latest::check_kept(map, file, &dropped)?;
+    if !dropped.is_empty() {
+        check_no_update(catalog, map)?;
+    }
+    evolve(catalog, map, file, &dropped)?;
+
+    // This comes last, so that nobody is asked to force a change that is impossible anyway.
+    if !redefined.is_empty() && !consent.may_redefine {
+        let message = match &redefined[..] {
+            [name] => format!("the column `{name}` has another definition"),
+            names => {
+                format!("the columns {} have other definitions", listing(names.iter().map(String::as_str)))
+            }
+        };
+        return Err(Error::conflict(message).hint(
+            "repeat with `--force` to discard the stored values and compute them again, or give the new \
+             definition a new name",
+        ));
+    }
+
+    // A later column of the same name is not the one that a former definition of a binding has filled.
+    for binding in catalog.stored.bindings.values_mut().filter(|binding| binding.map == map.id) {
+        if binding.former.iter().flat_map(|former| &former.columns).any(|name| dropped.contains(name)) {
+            for former in &mut Arc::make_mut(binding).former {
+                former.columns.retain(|name| !dropped.contains(name));
+            }
+        }
+    }
+    Ok(dropped)
+}
+
+/// Refuses to drop a column during an update job, which may still be copying it into another.
+fn check_no_update(catalog: &Catalog, map: &Map) -> Result<()> {
+    let is_update = |job: &&Arc<Job>| job.map == map.id && matches!(job.task, JobTask::Update { .. });
+    match jobs::active(catalog).find(is_update) {
+        Some(job) => Err(Error::conflict(format!(
+            "no column can be dropped or redefined while job {} updates the rows",
+            job.id
+        ))
+        .hint("wait for the job, or cancel it")),
+        None => Ok(()),
+    }
+}
+
+/// Adds score columns to a map.
+pub(super) fn add_scores(catalog: &mut Catalog, map: &Map, scores: Vec<Column>) -> Result<()> {
+    let Some(present) = map.schema() else { return Ok(()) };
+    scores.iter().try_for_each(check_column)?;
+
+    let columns = present.columns().iter().cloned().chain(scores).collect();
+    let schema = present.evolve(SchemaId(catalog.next.schema), columns, &[])?;
+    check_key_name(map.key_name.as_deref(), &schema)?;
+    take(&mut catalog.next.schema, "schema")?;
+    replace(catalog, map, Map { kind: MapKind::Feature(Arc::new(schema)), ..map.clone() });
+    Ok(())
 }
 
 /// Checks the columns that a map's definition reads, and the rules that span maps.
@@ -68,6 +180,31 @@ pub(crate) fn check(catalog: &Catalog, name: &str) -> Result<()> {
     enrichment::check_no_cycle(catalog, map)?;
     check_unstored(catalog, map)?;
     Enricher::compile(map.shape(), catalog.partition_count, &|name| Ok(catalog.map(name)?.shape()))?;
+
+    check_looked_up(catalog, map)?;
+    match map.latest() {
+        Some(latest) => check_looked_up(catalog, catalog.map(&latest.map)?),
+        None => Ok(()),
+    }
+}
+
+/// Checks that a map still suits the lookups of other maps. The errors do not name those, which the user may
+/// have no grant for.
+fn check_looked_up(catalog: &Catalog, map: &Map) -> Result<()> {
+    let kind = |map: &Map, column: &str| Some(map.schema()?.named(column)?.kind);
+
+    for other in catalog.maps() {
+        for lookup in other.enrichment.lookups().filter(|lookup| lookup.map == map.name) {
+            let differs = |name: &&String| kind(map, name) != kind(other, &lookup.copy_of(name));
+            if let Some(name) = lookup.columns.iter().find(differs) {
+                return Err(Error::conflict(format!(
+                    "a lookup of another map copies the column `{name}`, which would be dropped or get another \
+                     type"
+                ))
+                .hint("apply every map that copies it in the same command, so that the copies can follow"));
+            }
+        }
+    }
     Ok(())
 }
 
@@ -120,7 +257,7 @@ pub(super) fn add(catalog: &mut Catalog, file: &MapFile, latest_of: Option<MapId
             let schema = columns.clone().with_id(id)?;
             check_key_name(file.key_name.as_deref(), &schema)?;
             take(&mut catalog.next.schema, "schema")?;
-            MapKind::Feature { schemas: vec![Arc::new(schema)] }
+            MapKind::Feature(Arc::new(schema))
         }
     };
 
@@ -144,6 +281,7 @@ pub(super) fn add(catalog: &mut Catalog, file: &MapFile, latest_of: Option<MapId
         erased_at: None,
         latest_of,
         copy_of: None,
+        freeze: None,
     };
     // `level` is the newest schema that has added to the enrichment, and `ready` the newest whose features
     // new rows may read. A new map has no rows, so none of its features waits for a backfill.
@@ -163,17 +301,14 @@ fn check_key_name(key: Option<&str>, schema: &Schema) -> Result<()> {
     }
 }
 
-/// Applies a file to an existing map: it may add columns and labels, add or retire derived columns, and
-/// change `max_memory`, `requires_approval` and the settings of expiry, `[rolling]` and `[context]`. Anything
-/// else is a conflict.
-pub(super) fn evolve(catalog: &mut Catalog, map: &Map, file: &MapFile) -> Result<()> {
-    let place = format!("map `{}`", map.name);
-    check_same_key(map, file).map_err(|error| error.within(&place))?;
+/// Applies a file to an existing map with the same key, and drops the columns named in `dropped`. This also
+/// ends a freeze. It changes nothing if it fails.
+pub(super) fn evolve(catalog: &mut Catalog, map: &Map, file: &MapFile, dropped: &[String]) -> Result<()> {
     if map.has_affinity_index != file.has_affinity_index {
-        return Err(Error::conflict(format!("{place} has another `key.index`")).hint(KEEP_HINT));
+        return Err(Error::conflict("it has another `key.index`").hint(KEEP_HINT));
     }
     if map.when_full != file.when_full {
-        return Err(Error::conflict(format!("{place} has another `when_full`")).hint(KEEP_HINT));
+        return Err(Error::conflict("it has another `when_full`").hint(KEEP_HINT));
     }
 
     let altered = Map {
@@ -181,41 +316,32 @@ pub(super) fn evolve(catalog: &mut Catalog, map: &Map, file: &MapFile) -> Result
         expiry: file.expiry,
         max_memory: file.max_memory,
         requires_approval: file.requires_approval,
-        ..map.clone()
+        freeze: None,
+        ..dropping::without(map, dropped)
     };
-    let (schemas, requested) = match (&map.kind, &file.schema) {
-        (MapKind::Plain, None) => {
+    let (present, requested) = match (map.schema(), &file.schema) {
+        (None, None) => {
             replace(catalog, map, altered);
             return Ok(());
         }
-        (MapKind::Feature { schemas }, Some(requested)) => (schemas, requested),
-        (MapKind::Plain, Some(_)) => {
-            return Err(Error::conflict(format!("{place} is plain: it has no schema")));
-        }
-        (MapKind::Feature { .. }, None) => {
-            return Err(Error::conflict(format!("{place} has a schema: it is not plain")));
-        }
-    };
-    let Some(present) = map.schema() else {
-        return Err(Error::internal(format!("{place} has no schema")));
+        (Some(present), Some(requested)) => (present, requested),
+        (None, Some(_)) => return Err(Error::conflict("it is plain: it has no schema").hint(KEEP_HINT)),
+        (Some(_), None) => return Err(Error::conflict("it has a schema: it is not plain").hint(KEEP_HINT)),
     };
 
     // Evolve the definitions of derived columns. `id` is not taken from its counter until it proves
     // necessary.
     let id = SchemaId(catalog.next.schema);
-    let rolling = features::evolve(map.rolling.as_ref(), file.rolling.as_ref(), id)
-        .map_err(|error| error.within(&place))?;
-    let enrichment =
-        enrichment::evolve(&map.enrichment, &file.enrichment, id).map_err(|error| error.within(&place))?;
-    enrichment::check_owners(rolling.as_ref(), &enrichment).map_err(|error| error.within(&place))?;
-    enrichment::check_new_labels(present, &map.enrichment, &enrichment)
-        .map_err(|error| error.within(&place))?;
+    let rolling = features::evolve(altered.rolling.as_ref(), file.rolling.as_ref(), id)?;
+    let enrichment = enrichment::evolve(&altered.enrichment, &file.enrichment, id, &map.name)?;
+    enrichment::check_new_labels(present, dropped, &altered.enrichment, &enrichment)?;
     let altered = Map { rolling, enrichment, ..altered };
 
-    // Only added columns need a new schema.
-    let requested = &features::with_generated_columns(requested, present)?;
-    let added = count_added_columns(present, requested).map_err(|error| error.within(&place))?;
-    if added == 0 {
+    // Only a change of the columns needs a new schema.
+    let requested = features::with_generated_columns(requested, present, dropped)?;
+    check_kept_values(map, present, &requested, dropped)?;
+    let is_present = |new: &Column| present.named(&new.name).is_some_and(|old| old.is_defined_as(new));
+    if dropped.is_empty() && requested.columns().iter().all(is_present) {
         // A revived column (one that was retired and is now filled again) is dated with this id. The id must
         // then be used up, although no schema gets it.
         if altered.level() == id || altered.features().any(|feature| feature.revived_at == Some(id)) {
@@ -225,12 +351,10 @@ pub(super) fn evolve(catalog: &mut Catalog, map: &Map, file: &MapFile) -> Result
         return Ok(());
     }
 
-    let schema = present.evolve(id, requested.columns().to_vec()).map_err(|error| error.within(&place))?;
+    let schema = present.evolve(id, requested.columns().to_vec(), dropped)?;
     check_key_name(map.key_name.as_deref(), &schema)?;
     take(&mut catalog.next.schema, "schema")?;
-    let mut schemas = schemas.clone();
-    schemas.push(Arc::new(schema));
-    replace(catalog, map, Map { kind: MapKind::Feature { schemas }, ..altered });
+    replace(catalog, map, Map { kind: MapKind::Feature(Arc::new(schema)), ..altered });
     Ok(())
 }
 
@@ -258,9 +382,10 @@ fn replace(catalog: &mut Catalog, before: &Map, mut map: Map) {
     catalog.stored.maps.insert(map.id, Arc::new(Map { had_expiry, ..map }));
 }
 
-const KEY_HINT: &str = "a key never changes: keep it, or create a map with the new key under another name, \
-                        and load the rows into that";
+const KEY_HINT: &str = "the key changes only in a map without rows and window states: keep it, or export the rows, \
+                        and load them into a new map";
 
+/// Refuses another name, type or affinity of the key.
 fn check_same_key(map: &Map, file: &MapFile) -> Result<()> {
     let shown = |name: &Option<String>, kind: Option<KeyKind>| {
         let name = name.as_deref().unwrap_or("unnamed");
@@ -271,7 +396,10 @@ fn check_same_key(map: &Map, file: &MapFile) -> Result<()> {
     };
 
     if map.key_name == file.key_name && map.key_kind == file.key_kind {
-        return Ok(());
+        return match (map.schema(), &file.schema) {
+            (Some(present), Some(requested)) => check_same_affinity(present, requested, file),
+            _ => Ok(()),
+        };
     }
     Err(Error::conflict(format!(
         "the key is `{}`, not `{}`",
@@ -282,7 +410,7 @@ fn check_same_key(map: &Map, file: &MapFile) -> Result<()> {
 }
 
 /// Refuses a change of the affinity, the column that decides the partition of a row.
-fn check_same_affinity(present: &Schema, asked: &Schema) -> Result<()> {
+fn check_same_affinity(present: &Schema, asked: &Schema, file: &MapFile) -> Result<()> {
     let describe = |schema: &Schema| match schema.affinity() {
         Some(index) => format!("the affinity `{}`", schema.columns()[index].name),
         None => "no affinity".to_owned(),
@@ -292,7 +420,9 @@ fn check_same_affinity(present: &Schema, asked: &Schema) -> Result<()> {
     if present == asked {
         return Ok(());
     }
-    Err(Error::conflict(format!("its key has {present}, and the file has {asked}")).hint(KEY_HINT))
+
+    let origin = if file.rolling.is_some() { ", which is the entity of [rolling]" } else { "" };
+    Err(Error::conflict(format!("its key has {present}, and the file has {asked}{origin}")).hint(KEY_HINT))
 }
 
 fn kind_name(kind: KeyKind) -> &'static str {
@@ -303,55 +433,28 @@ fn kind_name(kind: KeyKind) -> &'static str {
     }
 }
 
-/// The number of columns that the file adds, or a conflict if it makes any other change. Columns are compared
-/// by name, in any order.
-fn count_added_columns(present: &Schema, requested: &Schema) -> Result<usize> {
-    const HINT: &str = "columns cannot be removed or changed: put it back as `embergrid get map` prints it. \
-                        Dropping the map to redefine it deletes all its rows";
-    check_same_affinity(present, requested)?;
-    for old in present.columns() {
-        let Some(new) = requested.named(&old.name) else {
-            return Err(Error::conflict(format!("the column `{}` is missing", old.name)).hint(HINT));
+/// Refuses a file under which a column that is not `dropped` could not keep its stored values. Columns are
+/// compared by name, in any order.
+fn check_kept_values(map: &Map, present: &Schema, requested: &Schema, dropped: &[String]) -> Result<()> {
+    for old in present.columns().iter().filter(|old| !dropped.contains(&old.name)) {
+        let name = &old.name;
+        let option = format!("`--drop {}.{name}`", map.name);
+        let Some(new) = requested.named(name) else {
+            return Err(Error::conflict(format!("the column `{name}` is missing"))
+                .hint(format!(
+                "put it back, or discard its stored values with {option}; to rename it, first add the new column, \
+                 and fill that with `embergrid job update`"
+            )));
         };
-        if let Some(what) = changed(old, new) {
-            return Err(Error::conflict(format!("the column `{}` {what}", old.name)).hint(HINT));
+        if let Some(difference) = old.lost_by(new) {
+            return Err(Error::conflict(format!("the column `{name}` {difference}")).hint(format!(
+                "stored values must stay valid, so a column can only become nullable, wider or less bounded; add \
+                 another column and fill it with `embergrid job update`, or discard the values: declare it with \
+                 `nullable = true`, and repeat with {option}"
+            )));
         }
     }
-
-    let added = || requested.columns().iter().filter(|column| present.column(&column.name).is_none());
-    match added().find(|column| !column.nullable) {
-        Some(column) => Err(Error::conflict(format!(
-            "the new column `{}` is not nullable: stored rows lack it",
-            column.name
-        ))
-        .hint("declare it with `nullable = true`")),
-        None => Ok(added().count()),
-    }
-}
-
-/// Describes the first difference between two definitions of a column, from the side of `old`. Returns `None`
-/// if there is none.
-pub(super) fn changed(old: &Column, new: &Column) -> Option<String> {
-    if old.kind != new.kind {
-        return Some(format!("is {}, not {}", old.kind, new.kind));
-    }
-    if old.is_score != new.is_score {
-        return Some(if old.is_score { "is a score".into() } else { "is not a score".into() });
-    }
-    if old.is_derived != new.is_derived {
-        return Some(format!("is {}filled by the grid", if old.is_derived { "" } else { "not " }));
-    }
-    if old.is_stored != new.is_stored {
-        return Some(if old.is_stored { "is stored".into() } else { "is not stored".into() });
-    }
-    if old.nullable != new.nullable {
-        return Some(if old.nullable { "is nullable".into() } else { "is not nullable".into() });
-    }
-    if (old.min, old.max) != (new.min, new.max) {
-        let bound = |bound: Option<f64>| bound.map_or("none".to_owned(), |bound| bound.to_string());
-        return Some(format!("has min {} and max {}", bound(old.min), bound(old.max)));
-    }
-    None
+    Ok(())
 }
 
 /// Drops a map, and fails its jobs.

@@ -17,6 +17,7 @@ pub(super) mod bindings;
 mod configurations;
 mod connectors;
 mod divergence;
+mod dropping;
 mod enrichment;
 mod erasures;
 mod failover;
@@ -31,6 +32,7 @@ mod nodes;
 pub(super) mod processors;
 pub(super) mod providers;
 mod recovery;
+pub(crate) mod recreation;
 mod regroup;
 mod reset;
 mod restarts;
@@ -105,6 +107,8 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
             Ok((Response::Done, true))
         }
         Command::Apply(set) => apply_change_set(catalog, set),
+        Command::Freeze { map, token } => recreation::freeze(catalog, *map, *token),
+        Command::Unfreeze { map, token } => recreation::unfreeze(catalog, *map, *token),
         Command::Delete { kind, name, .. } => delete(catalog, kind, name),
         Command::AddModel { version, alias, at, by, force: _ } => {
             let by = by.and_then(|id| catalog.user_by_id(id)).map(|user| user.name.clone());

@@ -71,6 +71,7 @@ pub(super) fn check_allowed(catalog: &Catalog, command: &Command) -> Result<()> 
                 | Command::RemoveProcessor { .. }
                 | Command::Rollout(_)
                 | Command::StartJob(_)
+                | Command::Freeze { .. }
                 | Command::SetReference { .. }
         )
         || (matches!(command, Command::Connector(_)) && restoring.fills_cluster());

@@ -230,6 +230,20 @@ pub enum Command {
         /// The binding's name and the number of each.
         revisions: BTreeSet<(String, u32)>,
     },
+    /// Makes a map refuse writes, so that an apply can see that it stays empty, and recreate it.
+    Freeze {
+        /// The map.
+        map: MapId,
+        /// A random number, which the apply carries too.
+        token: u64,
+    },
+    /// Lets a map take writes again, if it is still frozen with this token.
+    Unfreeze {
+        /// The map.
+        map: MapId,
+        /// The token of the freeze.
+        token: u64,
+    },
     /// Starts a job. The answer may be an unfinished job that does the same.
     StartJob(NewJob),
     /// Changes a job, at the present time.

@@ -21,9 +21,11 @@ use crate::{
 };
 
 impl Map {
-    /// The number of columns that clients and sources write. It never falls.
+    /// The number of columns that clients and sources write or have written. It counts dropped ones, so it
+    /// rises with every new one and never falls.
     pub fn written_columns(&self) -> usize {
-        self.schema().map_or(0, |schema| schema.data_columns())
+        let columns = self.schema().into_iter().flat_map(|schema| schema.history().columns());
+        columns.filter(|column| !column.is_generated()).count()
     }
 }
 

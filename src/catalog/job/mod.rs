@@ -173,6 +173,8 @@ pub enum JobTask {
         /// Whether it replaces the windows of all rows.
         recompute: bool,
     },
+    /// Repacking the stored rows without the values of dropped columns.
+    Compact,
     /// A comparison of two revisions of a binding on the stored rows.
     Backtest {
         /// The binding's name.
@@ -268,6 +270,8 @@ pub enum JobStage {
     Seed,
     /// Each node computes the context of its rows from the events of all partitions.
     Replay,
+    /// Each partition repacks its rows.
+    Compact,
     /// Each partition removes the rows of the erased entities.
     EraseRows,
     /// Each partition drops their window states, and their values in those of others.
@@ -319,6 +323,7 @@ impl JobStage {
             JobStage::RebuildRolling => "rolling",
             JobStage::Seed => "seed",
             JobStage::Replay => "replay",
+            JobStage::Compact => "compact",
             JobStage::EraseRows | JobStage::VerifyRows => "rows",
             JobStage::EraseWindows => "windows",
             JobStage::EraseCopies => "copies",
@@ -412,6 +417,7 @@ impl JobTask {
                 (has_condition || includes_decided).then_some(Action::Read(map))
             }
             JobTask::Backfill { recompute, .. } => recompute.then_some(Action::Read(map)),
+            JobTask::Compact => None,
             JobTask::Verify { .. } => Some(Action::Read(map)),
             JobTask::Update { .. } | JobTask::Rebuild { .. } | JobTask::Erase(_) => Some(Action::Update(map)),
         };

@@ -1,9 +1,10 @@
-//! The definition of a map as the catalog stores it: its keys, schemas, derived columns and expiry.
+//! The definition of a map as the catalog stores it: its keys, schema, derived columns and expiry.
 //!
 //! Besides the columns that clients write, a map may have *derived* ones: *rolling features* (aggregates over
 //! the earlier events of an entity, such as a card), *context* (values read from other partitions, each read
 //! being a *section*), and computed columns. A derived column that leaves the definition is *retired*, and
-//! *revived* if it returns. A *backfill* is the job that computes added columns for the stored rows.
+//! *revived* if it returns, unless it has been *dropped* with its values. A *backfill* is the job that
+//! computes added columns for the stored rows.
 //!
 //! Two operations on the rows of a map also keep state in the catalog. [`processor`] has the entry
 //! processors, which are WebAssembly modules that change a row in place. [`purge`] tracks the removal of
@@ -17,7 +18,7 @@ pub(crate) mod purge;
 use std::{collections::BTreeSet, sync::Arc};
 
 use embergrid_base::row::{
-    Expiry, Kind, Schema,
+    Column, Expiry, Kind, Schema,
     enrichment::{Enrichment, Lookup, Windows},
     latest::Latest,
     rolling_file::{Feature, Rolling},
@@ -76,6 +77,9 @@ pub struct Map {
     /// Set for a map that was restored under another name. It is the name of the original, also in a copy of
     /// a copy.
     pub copy_of: Option<String>,
+    /// Set while an apply makes sure that the map is empty, so that anything may change. It is that apply's
+    /// token, and the map refuses writes meanwhile.
+    pub freeze: Option<u64>,
 }
 
 /// The type of a map's values.
@@ -84,11 +88,8 @@ pub struct Map {
 pub enum MapKind {
     /// Opaque bytes.
     Plain,
-    /// Rows with a schema.
-    Feature {
-        /// All versions of the schema, oldest first, never empty. The last one can read rows of all versions.
-        schemas: Vec<Arc<Schema>>,
-    },
+    /// Rows with this schema, which also reads those of its earlier versions.
+    Feature(Arc<Schema>),
 }
 
 impl Map {
@@ -115,10 +116,15 @@ impl Map {
         self.rolling.as_ref()?.latest.as_ref()
     }
 
-    /// Refuses a latest map as the target of a write, a job, a binding or a source. The error does not name
-    /// the parent, which the user may have no grant for.
+    /// Refuses a latest map as the target of a write, a job, a binding or a source, and a frozen map for the
+    /// moment. The error does not name the parent, which the user may have no grant for.
     #[inline]
     pub fn check_writable(&self) -> Result<()> {
+        if self.freeze.is_some() {
+            let message = format!("the empty map `{}` is getting another definition", self.name);
+            return Err(Error::unavailable(message)
+                .hint("retry; if this lasts, that was interrupted: apply the map's definition again"));
+        }
         if self.latest_of.is_none() {
             return Ok(());
         }
@@ -144,18 +150,35 @@ impl Map {
     /// The [backfillable columns](Self::backfillable_columns) that were added since an earlier state of the
     /// map, or since it was created.
     pub fn features_added(&self, since: Option<&Map>) -> Vec<String> {
-        let MapKind::Feature { schemas } = &self.kind else { return Vec::new() };
+        let Some(schema) = self.schema() else { return Vec::new() };
 
-        // A column that was retired and has been revived since differs in `revived_at`, so it counts as
-        // added.
-        let earlier: BTreeSet<_> = match since {
-            Some(earlier) if earlier.id == self.id => earlier.backfillable().collect(),
-            _ => {
-                let first_columns = schemas.iter().take(1).flat_map(|first| first.columns());
-                first_columns.map(|column| (column.name.clone(), None)).collect()
-            }
+        // A column that has been revived or redefined has the name of an old one, but a later level.
+        let earlier_level = match since {
+            Some(earlier) if earlier.id == self.id => earlier.newest_addition(),
+            _ => schema.history().ids()[0],
         };
-        self.backfillable().filter(|column| !earlier.contains(column)).map(|(name, _)| name).collect()
+        let added = self.backfillable().filter(|(name, revived_at)| {
+            let since = schema.named(name).map(Column::since);
+            since.max(*revived_at) > Some(earlier_level)
+        });
+        added.map(|(name, _)| name).collect()
+    }
+
+    /// Like [`level`](Self::level), but it also counts the revivals of the features of the map's own entity.
+    fn newest_addition(&self) -> SchemaId {
+        let features = self.rolling.iter().flat_map(|rolling| &rolling.features);
+        features.filter_map(|feature| feature.revived_at).fold(self.level(), SchemaId::max)
+    }
+
+    /// The columns that were dropped since an earlier state of the map, among them those that were redefined.
+    /// Hidden ones are left out.
+    pub fn dropped_since(&self, earlier: &Map) -> Vec<&str> {
+        let (Some(old), Some(new)) = (earlier.schema(), self.schema()) else { return Vec::new() };
+        if earlier.id != self.id {
+            return Vec::new();
+        }
+        let dropped = new.history().dropped_since(old.id()).filter(|column| !column.is_hidden());
+        dropped.map(|column| column.name.as_str()).collect()
     }
 
     /// The name of each backfillable column, with the schema in which it was revived if it had been retired.
@@ -205,7 +228,7 @@ impl Map {
     pub fn schema(&self) -> Option<&Arc<Schema>> {
         match &self.kind {
             MapKind::Plain => None,
-            MapKind::Feature { schemas } => schemas.last(),
+            MapKind::Feature(schema) => Some(schema),
         }
     }
 
@@ -213,11 +236,6 @@ impl Map {
     #[inline]
     pub fn has_unstored_column(&self) -> bool {
         self.schema().is_some_and(|schema| schema.first_unstored().is_some())
-    }
-
-    /// All its schemas, oldest first; none for a plain map.
-    pub fn schemas(&self) -> &[Arc<Schema>] {
-        if let MapKind::Feature { schemas } = &self.kind { schemas } else { &[] }
     }
 
     /// The column of the event time: that of the rolling features, or else the only written timestamp apart

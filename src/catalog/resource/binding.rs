@@ -18,7 +18,9 @@ use embergrid_types::{Result, Timestamp};
 
 use super::{
     change_set::{ChangeSet, Definition},
+    connector,
     kind::{Kind, KindInfo, Need},
+    neighbours,
 };
 use crate::{
     access::user::Action,
@@ -97,37 +99,60 @@ impl Kind for BindingSpec {
         actions
     }
 
-    fn apply(catalog: &mut Catalog, spec: Self, definition: &Definition, _: &ChangeSet) -> Result<()> {
-        bindings::apply(catalog, BindingFile { name: definition.name.clone(), spec })
+    /// A new score column needs the same grants as one that the map's definition adds.
+    fn to_affect<'a>(catalog: &'a Catalog, spec: &Self, _: Option<&Binding>) -> Vec<Need<'a>> {
+        match catalog.map(&spec.map) {
+            Ok(map) if bindings::missing_columns(map, spec).next().is_some() => {
+                neighbours::needs(neighbours::of_map(catalog, map))
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    fn apply(catalog: &mut Catalog, spec: Self, definition: &Definition, set: &ChangeSet) -> Result<()> {
+        let dropped = set.consent(&spec.map).dropped;
+        bindings::apply(catalog, BindingFile { name: definition.name.clone(), spec }, dropped)
     }
 
     /// Columns are claimed last, so that one set can move a column from one binding to another.
     fn finish(catalog: &mut Catalog, name: &str) -> Result<()> {
-        bindings::claim_columns(catalog, name)
+        bindings::claim_columns(catalog, name)?;
+
+        // The binding may have added score columns to its map.
+        connector::check_map(catalog, catalog.map(&catalog.binding(name)?.spec.map)?)
     }
 
     fn delete(catalog: &mut Catalog, name: &str) -> Result<()> {
         bindings::delete(catalog, name)
     }
 
-    /// Says how the stored rows of the map get the binding's scores.
+    /// Names the binding's new columns, and says how the stored rows of the map get its scores.
     fn side_effects(before: &Catalog, after: &Catalog, name: &str) -> Vec<String> {
         let Some(binding) = Self::entry(after, name) else { return Vec::new() };
+        let map = &binding.spec.map;
+
+        let mut changes = Vec::new();
+        if let Ok(old) = before.map(map) {
+            let added = listing(bindings::missing_columns(old, &binding.spec).map(String::as_str));
+            if !added.is_empty() {
+                changes.push(format!("it writes {added}, which `{map}` did not have"));
+            }
+        }
 
         // A binding gets a new id when its scores change their meaning, so the stored ones no longer count as
         // its own.
         let has_same_scores = Self::entry(before, name).is_some_and(|before| before.id == binding.id);
         if has_same_scores || binding.spec.model.is_none() {
-            return Vec::new();
+            return changes;
         }
 
-        let map = &binding.spec.map;
         let remedy = if after.map(map).is_ok_and(|map| map.has_unstored_column()) {
             "write them again".to_owned()
         } else {
             format!("run `embergrid job score {map} --binding {name}`")
         };
-        vec![format!("to score rows that are already stored, {remedy}")]
+        changes.push(format!("to score rows that are already stored, {remedy}"));
+        changes
     }
 
     fn changes(before: Option<&Binding>, after: &Binding) -> Vec<String> {

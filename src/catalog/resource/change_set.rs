@@ -13,20 +13,21 @@ use std::collections::BTreeMap;
 use embergrid_api::resource::{
     Applied, Json, Outcome, ResourceFile, Spec, Target, declarations, map::MapSpec,
 };
+use embergrid_base::row::MAX_COLUMNS;
 use embergrid_types::{
     CatalogVersion, Digest, Document, Error, MAX_DOCUMENT_BYTES, Result, Timestamp, check_name,
-    cold_sort_by_key,
+    cold_sort_by_key, shown_name,
     topological::{depths, format_cycle},
 };
 use serde::{Deserialize, Serialize};
 
 use super::{
     kind::{Kind, Need, ResourceKind},
-    kind_named, neighbours, syntaxes,
+    kind_named, neighbours, sink, syntaxes,
 };
 use crate::{
     access::user::{User, UserId},
-    change::models,
+    change::{maps::Consent, models, recreation},
     command::Command,
     state::Catalog,
 };
@@ -44,12 +45,17 @@ pub struct ChangeSet {
     pub definitions: Vec<Definition>,
     /// Whether a resource that exists is a conflict.
     pub create_only: bool,
-    /// Overrides two safety checks. A binding may then lose the earlier revision that a rollback needs, and a
-    /// new source may read records that could count twice in rolling features.
+    /// Overrides some safety checks. A derived column may then be redefined, a binding may lose the earlier
+    /// revision that a rollback needs, and a new source may read records that could count twice in rolling
+    /// features.
     pub force: bool,
-    /// The row count of each map in which added rolling features start a backfill, the job that computes them
-    /// for the stored rows. The job starts in the same step, so that no failure can leave the features
-    /// without one.
+    /// The columns to drop, by the name of their map: see [`with_dropped`](Self::with_dropped).
+    pub dropped: BTreeMap<String, Vec<String>>,
+    /// The token with which the maps are frozen that the set may change only because they are empty.
+    pub freeze: Option<u64>,
+    /// The row count of each map in which the change may start jobs: a backfill, which computes added
+    /// features for the stored rows, and a compaction after a drop. They start in the same step, so that no
+    /// failure can leave the features without their backfill.
     pub backfills: BTreeMap<String, u64>,
     /// The present time, for those jobs and the revision logs of bindings.
     pub at: Timestamp,
@@ -97,6 +103,8 @@ impl ChangeSet {
             definitions,
             create_only: false,
             force: false,
+            dropped: BTreeMap::new(),
+            freeze: None,
             backfills: BTreeMap::new(),
             at: Timestamp(0),
             by: None,
@@ -156,6 +164,34 @@ impl ChangeSet {
         Ok(ChangeSet::new(definitions))
     }
 
+    /// Makes the set drop these columns, each given as `MAP.COLUMN`.
+    ///
+    /// # Errors
+    /// `invalid` if one has another form, or the set does not define its map.
+    pub fn with_dropped(mut self, columns: &[String]) -> Result<Self> {
+        check_bound("columns to drop", columns.len(), MAX_COLUMNS)?;
+        for text in columns {
+            let refusal =
+                |why: &str| Error::invalid(format!("`{}` cannot be dropped: {why}", shown_name(text)));
+            let Some((map, column)) = text.split_once('.') else {
+                return Err(refusal("it lacks its map").hint("write `MAP.COLUMN`"));
+            };
+            if !self.definitions.iter().any(|one| one.kind == MapSpec::KIND && one.name == map) {
+                return Err(
+                    refusal("no file defines its map").hint("apply the map's definition without the column")
+                );
+            }
+            self.dropped.entry(map.to_owned()).or_default().push(column.to_owned());
+        }
+        Ok(self)
+    }
+
+    /// The changes that lose stored values of a map, as far as the set allows them.
+    pub(super) fn consent(&self, map: &str) -> Consent<'_> {
+        let dropped = self.dropped.get(map).map_or(&[][..], Vec::as_slice);
+        Consent { dropped, may_redefine: self.force, freeze: self.freeze }
+    }
+
     /// Each definition with its kind.
     pub fn entries(&self) -> Result<Vec<(&'static dyn ResourceKind, &Definition)>> {
         self.definitions.iter().map(|definition| Ok((kind_named(&definition.kind)?, definition))).collect()
@@ -213,6 +249,8 @@ impl ChangeSet {
             kind.finish(catalog, &mut next, &definition.name, self)
                 .map_err(|error| definition.blame(error))?;
         }
+        recreation::check_lookups(catalog, &next)?;
+        sink::check_conditions(catalog, &next)?;
         neighbours::check_authors(catalog, &next)?;
         models::check_new_features(catalog, &next, self.author(catalog))?;
 

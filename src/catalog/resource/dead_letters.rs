@@ -72,7 +72,7 @@ pub(super) fn has_shape(map: &Map) -> bool {
 pub(super) fn create(catalog: &mut Catalog, connector: &str) -> Result<MapId> {
     let name = map_name(connector);
     if catalog.map(&name).is_err() {
-        maps::apply(catalog, spec().check(&name)?)?;
+        maps::apply(catalog, spec().check(&name)?, maps::Consent::default())?;
         catalog.resource_versions.record(MapSpec::KIND, &name, catalog.version);
     }
 

@@ -106,8 +106,8 @@ pub(super) trait Kind: Spec + 'static {
         None
     }
 
-    /// Creates or changes a resource. It never drops data. It need not undo anything after an error, because
-    /// it works on a copy of the catalog, which is then discarded.
+    /// Creates or changes a resource. It drops no data without the set's consent. It need not undo anything
+    /// after an error, because it works on a copy of the catalog, which is then discarded.
     fn apply(
         catalog: &mut Catalog,
         checked: Self::Checked,

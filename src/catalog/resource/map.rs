@@ -12,6 +12,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use embergrid_api::resource::{
     Spec, SpecError,
+    binding::BindingSpec,
     map::{MapSpec, MapStatus},
 };
 use embergrid_base::row::{PROVENANCE_PREFIX, schema_file::MapFile};
@@ -25,7 +26,10 @@ use super::{
 };
 use crate::{
     access::user::Action,
-    change::{alterations, job_start, latest, maps},
+    change::{
+        alterations, bindings, job_start, latest,
+        maps::{self, Consent},
+    },
     command::Command,
     job::{JobTask, NewJob},
     map::Map,
@@ -39,7 +43,7 @@ impl Kind for MapSpec {
             "Get: any grant on the map; its expressions need `read`. Delete: `admin`. Apply: that, and \
              `read` if it has or gets expressions, or gains features. To declare or extend a lookup: also \
              `read` on the map that is looked up. To declare or change `rolling.latest`: also `read`, and \
-             `admin` on the map that it names.",
+             `admin` on the map that it names. To drop or redefine a column: also `read` and `write`.",
         )
     };
 
@@ -158,15 +162,23 @@ impl Kind for MapSpec {
         set: &ChangeSet,
     ) -> Result<()> {
         let before = Self::entry(catalog, name).cloned();
-        maps::apply(catalog, file)?;
+        let consent = set.consent(name);
+        maps::apply(catalog, file, consent)?;
+
+        // The bindings of the set are checked when they are applied, under their new definitions.
+        for binding in catalog.bindings_of(catalog.map(name)?.id) {
+            let is_in_set =
+                |other: &Definition| other.kind == BindingSpec::KIND && other.name == binding.name;
+            if !set.definitions.iter().any(is_in_set) {
+                bindings::check_not_dropped(&binding.spec, consent.dropped)
+                    .map_err(|error| error.within(format_args!("binding `{}`", binding.name)))?;
+            }
+        }
 
         // The backfill starts in the same command, so that no failure can leave added features without one.
-        let added = catalog.map(name)?.features_added(before.as_deref());
-        if let Some(rows) = set.backfills.get(name)
-            && !added.is_empty()
-        {
-            let new = NewJob::new(name, JobTask::Backfill { features: added, recompute: false }, set.at);
-            job_start::start(catalog, NewJob { rows: *rows, by: set.by, ..new })?;
+        let Some(rows) = set.backfills.get(name).copied() else { return Ok(()) };
+        for task in catalog.map(name)?.jobs_since(before.as_deref()) {
+            job_start::start(catalog, NewJob { rows, by: set.by, ..NewJob::new(name, task, set.at) })?;
         }
         Ok(())
     }
@@ -198,7 +210,9 @@ impl Kind for MapSpec {
         let mut changes = match before {
             None => Vec::new(),
             Some(before) if before.id == after.id => alterations::describe(before, after),
-            Some(_) => vec!["it was deleted with all its rows, and created again".to_owned()],
+            Some(_) => vec![
+                "it was empty, and is recreated: its subscriptions end, and its bindings stay".to_owned(),
+            ],
         };
         if let Some(change) = latest::describe(before, after) {
             changes.push(change);
@@ -208,6 +222,20 @@ impl Kind for MapSpec {
 }
 
 impl Map {
+    /// The jobs that its stored rows need after a change from an `earlier` definition.
+    pub fn jobs_since(&self, earlier: Option<&Map>) -> Vec<JobTask> {
+        let mut tasks = Vec::new();
+        if earlier.is_some_and(|earlier| !self.dropped_since(earlier).is_empty()) {
+            tasks.push(JobTask::Compact);
+        }
+
+        let features = self.features_added(earlier);
+        if !features.is_empty() {
+            tasks.push(JobTask::Backfill { features, recompute: false });
+        }
+        tasks
+    }
+
     /// The spec that leaves the map unchanged when it is applied.
     pub(crate) fn spec(&self) -> MapSpec {
         MapSpec::of(&MapFile {
@@ -244,7 +272,7 @@ fn changed_latest<'a>(file: &'a MapFile, map: Option<&Map>) -> Option<&'a str> {
 /// Whether a file certainly adds no column to its map. Derived columns are known only once the file is
 /// applied, so this tries it on a copy of the catalog.
 fn keeps_columns(catalog: &Catalog, file: &MapFile) -> bool {
-    let count = |catalog: &Catalog| Some(catalog.map(&file.map).ok()?.schema()?.columns().len());
+    let count = |catalog: &Catalog| Some(catalog.map(&file.map).ok()?.schema()?.history().columns().len());
     let mut after = catalog.clone();
-    maps::apply(&mut after, file.clone()).is_ok() && count(&after) == count(catalog)
+    maps::apply(&mut after, file.clone(), Consent::default()).is_ok() && count(&after) == count(catalog)
 }

@@ -195,6 +195,32 @@ pub(super) fn check(catalog: &Catalog, sink: &Sink) -> Result<()> {
     conflicts::check_sink(catalog, sink)
 }
 
+/// Refuses to redefine a column that the condition of a sink reads. Without the old values, the sink could
+/// not tell which rows it has written, and would neither remove them nor refrain from inserting them again.
+pub(super) fn check_conditions(before: &Catalog, after: &Catalog) -> Result<()> {
+    for (name, sink) in after.sinks().iter().filter(|(name, _)| before.sinks().contains_key(*name)) {
+        let map = after.map(&sink.spec.map)?;
+        let Some(old) = before.map_by_id(map.id) else { continue };
+        let (Some(condition), Some(schema)) = (&sink.spec.condition, map.schema()) else { continue };
+
+        let dropped = map.dropped_since(old);
+        if dropped.is_empty() {
+            continue;
+        }
+
+        for index in Predicate::parse(condition, &map.scope())?.columns() {
+            let column = schema.columns()[index].name.as_str();
+            if dropped.contains(&column) {
+                return Err(Error::conflict(format!(
+                    "sink `{name}`: `where` reads the redefined column `{column}`"
+                ))
+                .hint("add the new definition under another name, or delete the sink first"));
+            }
+        }
+    }
+    Ok(())
+}
+
 /// Checks the columns that identify a row in the target.
 ///
 /// A mirror's key has only columns that never change in a row, or a removal would miss what was written under

@@ -240,6 +240,7 @@ fn adds_column(section: &Section, name: &str) -> bool {
     [CONTEXT, BACKFILL].contains(&name)
         || match section {
             Section::Windows(windows) => windows.features.iter().any(|feature| feature.name == name),
+            Section::Dropped => false,
             Section::Lookup(lookup) => {
                 lookup.name == name || lookup.columns.iter().any(|column| lookup.copy_of(column) == name)
             }

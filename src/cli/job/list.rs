@@ -31,6 +31,7 @@ impl List {
                     JobKind::Backfill if job.recompute => "(recompute)".to_owned(),
                     JobKind::Backfill => "(backfill)".to_owned(),
                     JobKind::Update => job.update.or(job.processor).unwrap_or_else(|| "(update)".to_owned()),
+                    JobKind::Compaction => "(compact)".to_owned(),
                     JobKind::Rebuild => "(rebuild)".to_owned(),
                     JobKind::Erasure => "(erasure)".to_owned(),
                     JobKind::Verification => "(verify)".to_owned(),

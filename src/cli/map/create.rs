@@ -20,12 +20,9 @@ use crate::{
 
 /// Create or alter a map: a feature map (typed columns) from its schema file, or a plain map (raw bytes).
 ///
-/// Creating it again with the same definition does nothing. New nullable columns, scores, rolling features,
-/// context and computed columns are added, and a job computes them for the stored rows (lookups only if they
-/// are `static`). Rolling features, context and computed columns that the file lacks are retired. `ttl`,
-/// `max_idle`, `max_memory`, `lateness`, `keep` and `future` become what the definition says, or their
-/// defaults. Any other change is a conflict. The answer says whether the map was created, altered or
-/// unchanged, and what holds for the rows and windows that exist.
+/// Creating it again with the same definition does nothing. Another definition changes the map as `embergrid
+/// apply` does, which also has the options to drop and redefine columns. The answer says whether the map was
+/// created, altered or unchanged, and what holds for the rows and windows that exist.
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("kind").required(true).args(["schema", "plain"]))]
 #[command(after_help = "Example:\n  embergrid map create screening --schema cluster/screening.schema.toml")]

@@ -98,7 +98,7 @@ pub struct Loader {
     rows_pushed: usize,
     /// Counts the writes to each row, which tells them apart under one idempotency key.
     occurrences: Occurrences,
-    /// Adapts the rows if the map gains a column during the load.
+    /// Adapts the rows if the columns of the map change during the load.
     repacker: Repacker,
     /// Whether a row of the last batch has found no primary within the timeout.
     has_outage: bool,
@@ -362,7 +362,8 @@ impl Loader {
         if !self.load.plan().needs_batch_times() || self.has_outage {
             return None;
         }
-        ClusterClock::read(&self.map, self.load.key(first), part[first.row].verb.row(), self.is_bulk()).await
+        let row = self.repacker.row(&part[first.row].verb);
+        ClusterClock::read(&self.map, self.load.key(first), &row, self.is_bulk()).await
     }
 
     /// Whether the next batch is ordered. In an outage it is not, because each of these short batches would
@@ -382,24 +383,21 @@ impl Loader {
         if !is_ordered || batch.len() == 1 {
             return Some((batch, Vec::new()));
         }
-        let rows = Vec::from_iter(
-            batch.iter().map(|attempt| (self.load.key(attempt), part[attempt.row].verb.row())),
-        );
+        // The rows are ranked as they are sent, because an outdated row would get no rank.
+        let packed = Vec::from_iter(batch.iter().map(|attempt| self.repacker.row(&part[attempt.row].verb)));
+        let rows =
+            Vec::from_iter(batch.iter().zip(&packed).map(|(attempt, row)| (self.load.key(attempt), &**row)));
         let ranks = self.map.ranks(&rows, self.is_bulk()).await;
         Some((batch, ranks))
     }
 
     /// Sends one batch, and returns the results in its order.
     async fn attempt(&self, batch: &[Attempt], part: &[Entry]) -> Vec<Result<Put>> {
-        let repacked = self.repacker.repack(batch.iter().map(|attempt| &part[attempt.row].verb));
-        let ops = Vec::from_iter(batch.iter().enumerate().map(|(at, attempt)| {
-            let entry = &part[attempt.row];
-            (
-                self.load.key(attempt),
-                repacked.as_ref().map_or(&entry.verb, |verbs| &verbs[at]),
-                entry.occurrence,
-            )
-        }));
+        let verbs = Vec::from_iter(batch.iter().map(|attempt| self.repacker.verb(&part[attempt.row].verb)));
+        let mut ops = Vec::with_capacity(batch.len());
+        for (attempt, verb) in batch.iter().zip(&verbs) {
+            ops.push((self.load.key(attempt), &**verb, part[attempt.row].occurrence));
+        }
         self.map.put_answers(self.map.call_each(&ops, self.is_bulk()).await).await
     }
 

@@ -1,10 +1,10 @@
-//! Lets a load go on when its map gains a column.
+//! Lets a load go on when the columns of its map change.
 //!
 //! Nodes refuse rows that were packed under the former schema as `outdated`. The loader then adopts the new
-//! schema, and packs its rows again with a null in the new column, like the rows stored before. A batch over
-//! HTTP behaves the same.
+//! schema, and packs its rows again to be like the rows stored before: with a null in a new column, and
+//! without a dropped one. A batch over HTTP behaves the same.
 
-use std::sync::Arc;
+use std::{borrow::Cow, sync::Arc};
 
 use embergrid_base::{
     load::LoadInput,
@@ -12,7 +12,10 @@ use embergrid_base::{
 };
 use embergrid_types::SchemaId;
 
-use crate::{Map, wire::v1::op::Verb};
+use crate::{
+    Map,
+    wire::v1::{PutOp, op::Verb},
+};
 
 /// Converts the rows of a load to a later schema. The default repacks nothing.
 #[derive(Debug, Default)]
@@ -48,19 +51,31 @@ impl Repacker {
         fits
     }
 
-    /// The operations under the adopted schema; none before one is adopted.
-    pub(super) fn repack<'a>(&self, verbs: impl Iterator<Item = &'a Verb>) -> Option<Vec<Verb>> {
+    /// The packed row of an operation, as it is sent.
+    pub(super) fn row<'a>(&self, verb: &'a Verb) -> Cow<'a, [u8]> {
+        match self.repacked_row(verb) {
+            Some(row) => Cow::Owned(row),
+            None => Cow::Borrowed(verb.row()),
+        }
+    }
+
+    /// The operation as it is sent.
+    pub(super) fn verb<'a>(&self, verb: &'a Verb) -> Cow<'a, Verb> {
+        match (verb, self.repacked_row(verb)) {
+            (Verb::Put(put), Some(row)) => Cow::Owned(Verb::Put(PutOp { value: row.into(), ..put.clone() })),
+            _ => Cow::Borrowed(verb),
+        }
+    }
+
+    /// The row of a put under the adopted schema; none before one is adopted.
+    fn repacked_row(&self, verb: &Verb) -> Option<Vec<u8>> {
         let schema = self.target.as_ref()?;
-        let repack = |mut verb| {
-            if let Verb::Put(put) = &mut verb
-                && written_under(&put.value) == self.opened
-                && RowRef::new(schema, &put.value).is_ok()
-                && let Ok(row) = with_scores(schema, &put.value, &[])
-            {
-                put.value = row.into();
-            }
-            verb
-        };
-        Some(verbs.cloned().map(repack).collect())
+        let Verb::Put(put) = verb else { return None };
+        if written_under(&put.value) != self.opened {
+            return None;
+        }
+
+        RowRef::new(schema, &put.value).ok()?;
+        with_scores(schema, &put.value, &[]).ok()
     }
 }

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use embergrid_base::row::{Column, Kind, Schema};
+use embergrid_base::row::{Column, History, Kind, Schema};
 use embergrid_types::{Error, KeyKind, Result, SchemaId};
 
 use super::v1;
@@ -65,6 +65,7 @@ impl From<&Column> for v1::Column {
             elements,
             min: column.min,
             max: column.max,
+            since: column.since().0,
         }
     }
 }
@@ -85,22 +86,34 @@ pub(crate) fn key_kind(wire: i32) -> Result<Option<KeyKind>> {
 ///
 /// The last schema reads the rows of all before it.
 pub fn present_schema(schemas: &[v1::Schema]) -> Result<Option<Arc<Schema>>> {
-    let mut present: Option<Schema> = None;
-    for wire in schemas {
-        let id = SchemaId(wire.id);
-        let columns = wire.columns.iter().map(column).collect::<Result<_>>()?;
-        present = Some(match present {
-            None => Schema::new(id, columns)?,
-            Some(before) => before.evolve(id, columns)?,
-        });
+    let Some((first, later)) = schemas.split_first() else { return Ok(None) };
+    let columns = |wire: &v1::Schema| wire.columns.iter().map(column).collect::<Result<Vec<_>>>();
+
+    let mut history = History::new(SchemaId(first.id), columns(first)?);
+    for (before, wire) in schemas.iter().zip(later) {
+        let stays = |name: &String| wire.columns.iter().any(|new| new.name == *name && new.since != wire.id);
+        let names = before.columns.iter().map(|old| old.name.clone());
+        let dropped: Vec<String> = names.filter(|name| !stays(name)).collect();
+        history = history.evolve(SchemaId(wire.id), columns(wire)?, &dropped)?;
     }
-    Ok(present.map(Arc::new))
+    Ok(Some(Arc::new(Schema::try_from(history)?)))
 }
 
-/// A schema after its ancestors: the inverse of [`present_schema`].
-pub(crate) fn schema_chain(schema: &Schema) -> Vec<v1::Schema> {
-    let columns = |id| schema.columns_at(id).map(|(_, column)| column.into()).collect();
-    schema.ids().map(|id| v1::Schema { id: id.0, columns: columns(id) }).collect()
+/// A schema after its ancestors: the inverse of [`present_schema`]. The columns of an ancestor have the types
+/// that they had there, but their latest nullability and bounds, on which no layout depends.
+pub fn schema_chain(schema: &Schema) -> Vec<v1::Schema> {
+    let history = schema.history();
+    let mut chain = Vec::new();
+    for &id in history.ids() {
+        let mut columns = Vec::new();
+        for column in history.columns_at(id) {
+            let mut stored = column.clone();
+            stored.kind = column.kind_at(id);
+            columns.push(v1::Column::from(&stored));
+        }
+        chain.push(v1::Schema { id: id.0, columns });
+    }
+    chain
 }
 
 pub(crate) fn column(wire: &v1::Column) -> Result<Column> {
@@ -137,10 +150,19 @@ mod tests {
         .unwrap();
         let mut columns = first.columns().to_vec();
         columns.insert(1, Column::new("country", Kind::Str).nullable());
-        let second = first.evolve(SchemaId(5), columns).unwrap();
+        let second = first.evolve(SchemaId(5), columns, &[]).unwrap();
         let wire = [v1::Schema::from(&first), v1::Schema::from(&second)];
         assert_eq!(present_schema(&wire[..1]), Ok(Some(Arc::new(first))));
-        assert_eq!(present_schema(&wire), Ok(Some(Arc::new(second))));
+        assert_eq!(present_schema(&wire), Ok(Some(Arc::new(second.clone()))));
+
+        // One column is dropped, one is dropped and added again, and one is widened.
+        let columns = vec![
+            Column::new("amount", Kind::F64),
+            Column::new("country", Kind::I64).nullable(),
+            Column::score("fraud", Kind::F64),
+        ];
+        let third = second.evolve(SchemaId(6), columns, &["embedding".into(), "country".into()]).unwrap();
+        assert_eq!(present_schema(&schema_chain(&third)), Ok(Some(Arc::new(third))));
         assert_eq!(present_schema(&[]), Ok(None));
     }
 

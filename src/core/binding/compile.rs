@@ -52,7 +52,9 @@ fn compile_binding(binding: &Binding, map: &Map, model: &ModelVersion, purpose: 
     let schema = map.schema().ok_or_else(|| {
         Error::invalid(format!("the map `{}` is plain: it has no columns to score", map.name))
     })?;
-    if purpose == Purpose::Score {
+    let has_windows = map.features().next().is_some();
+    let default_on_deadline = if has_windows { OnDeadline::StoreUnscored } else { OnDeadline::Reject };
+    if purpose == Purpose::Score && has_windows {
         check_on_deadline(spec, map)?;
     }
 
@@ -66,7 +68,7 @@ fn compile_binding(binding: &Binding, map: &Map, model: &ModelVersion, purpose: 
         check_inputs(&inputs, map, schema)?;
     }
 
-    let former = binding.former.iter().filter_map(|former| Former::plan(former, map.key_kind, schema));
+    let former = binding.former.iter().map(|former| Former::plan(former, map.key_kind, schema));
     let mut compiled = Compiled {
         id: binding.id,
         revision: binding.revision,
@@ -76,7 +78,7 @@ fn compile_binding(binding: &Binding, map: &Map, model: &ModelVersion, purpose: 
         model: ModelKey::from(model),
         mode: spec.mode,
         deadline_us: spec.deadline_ms.saturating_mul(1000),
-        on_deadline: spec.on_deadline,
+        on_deadline: spec.on_deadline.unwrap_or(default_on_deadline),
         nan: spec.nan,
         outputs: outputs::plan(binding, schema, model)?,
         score_inputs: score_inputs(&inputs, schema),
@@ -105,18 +107,16 @@ fn score_inputs(inputs: &[InputPlan], schema: &Schema) -> Vec<usize> {
     scores.into_iter().collect()
 }
 
-/// Refuses a binding that rejects writes whose score is late, if its map has rolling features (aggregates
+/// Refuses a binding that rejects writes whose score is late, in a map that has rolling features (aggregates
 /// over a window of earlier rows). The windows count a row before it is scored, so it has to be stored.
 fn check_on_deadline(spec: &BindingSpec, map: &Map) -> Result<()> {
-    let has_windows = map.features().next().is_some();
-    let rejects_late_writes = spec.mode == Mode::Sync && spec.on_deadline != OnDeadline::StoreUnscored;
-    if has_windows && rejects_late_writes {
+    if spec.mode == Mode::Sync && spec.on_deadline == Some(OnDeadline::Reject) {
         return Err(Error::invalid(format!(
             "the map `{}` has rolling features or context windows, which count a row at once, so it must \
              be stored even if its score is late",
             map.name
         ))
-        .hint("write `on_deadline = \"store_unscored\"` in the binding"));
+        .hint("leave `on_deadline` out of the binding, or write `on_deadline = \"store_unscored\"`"));
     }
     Ok(())
 }

@@ -28,23 +28,23 @@ pub struct Former {
 }
 
 impl Former {
-    /// Resolves the names in a former definition. Returns `None` if it no longer fits the schema. Its scores
-    /// are then treated like those of a deleted binding.
-    pub(super) fn plan(former: &FormerBinding, key: Option<KeyKind>, schema: &Schema) -> Option<Former> {
+    /// Resolves the names in a former definition.
+    pub(super) fn plan(former: &FormerBinding, key: Option<KeyKind>, schema: &Schema) -> Former {
         let mut reads = ReadSet::default();
         for (source, versions) in &former.sources {
             // The text of a feature is the name of a column, or else an expression.
             match schema.column(source).or_else(|| schema.column(source.trim())) {
                 Some(column) => reads.add([column], versions),
-                None => {
-                    let expression = Expr::parse(source, &Scope::feature(schema, key)).ok()?;
-                    reads.add(expression.columns(), versions);
-                }
+                None => match Expr::parse(source, &Scope::feature(schema, key)) {
+                    Ok(expression) => reads.add(expression.columns(), versions),
+                    // It reads a column that was dropped. Its other inputs are unknown, so they may be any.
+                    Err(_) => reads.add(0..schema.data_columns(), versions),
+                },
             }
         }
 
         let columns = former.columns.iter().filter_map(|name| schema.column(name)).collect();
-        Some(Former { id: former.id, model: former.model.clone(), columns, reads })
+        Former { id: former.id, model: former.model.clone(), columns, reads }
     }
 
     /// Whether this definition has written all the score columns that the `present` one writes.

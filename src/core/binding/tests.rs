@@ -38,7 +38,7 @@ fn map() -> Map {
         name: "payments".into(),
         key_name: Some("id".into()),
         key_kind: None,
-        kind: MapKind::Feature { schemas: vec![schema.into()] },
+        kind: MapKind::Feature(schema.into()),
         has_affinity_index: false,
         when_full: WhenFull::Refuse,
         rolling: None,
@@ -51,6 +51,7 @@ fn map() -> Map {
         erasures: 0,
         erased_at: None,
         copy_of: None,
+        freeze: None,
         latest_of: None,
     }
 }

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use embergrid_api::resource::binding::{Mode, Nan, OnDeadline};
-use embergrid_base::row::{Kind, Schema};
+use embergrid_base::row::Schema;
 use embergrid_catalog::{Location, ModelVersion};
 use embergrid_definitions::expr::Expr;
 use embergrid_types::{BindingId, Error, MapId, Result};
@@ -99,8 +99,8 @@ impl OutputPlan {
     /// Plans to store the value at `location` in `column`: one element in the type of its output, or a
     /// vector.
     pub fn at(column: usize, location: Location, model: &ModelVersion) -> Self {
-        let Location { output, element, is_complement, vector_len } = location;
-        let kind = vector_len.map_or(model.outputs[output].kind.column_kind(), Kind::Vector);
+        let Location { output, element, is_complement, .. } = location;
+        let kind = location.column_kind(model);
         OutputPlan { column, kind, output, element, is_complement }
     }
 

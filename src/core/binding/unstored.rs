@@ -27,7 +27,7 @@ pub(super) fn inputs(inputs: &[InputPlan], schema: &Schema) -> Vec<usize> {
 pub(super) fn check_binding(binding: &Compiled, spec: &BindingSpec, schema: &Schema) -> Result<()> {
     let Some(column) = binding.unstored_inputs.first() else { return Ok(()) };
 
-    let hint = if spec.mode != Mode::Sync || spec.on_deadline != OnDeadline::Reject {
+    let hint = if spec.mode != Mode::Sync || spec.on_deadline == Some(OnDeadline::StoreUnscored) {
         "write `mode = \"sync\"` and `on_deadline = \"reject\"`"
     } else if spec.reasons.is_some() {
         "leave out `[reasons]`, which are computed from the stored row"

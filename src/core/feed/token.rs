@@ -56,7 +56,7 @@ pub struct Token {
     pub cluster: u64,
     /// The map that the subscription reads.
     pub map: MapId,
-    /// XXH3-64 of the predicate's text.
+    /// XXH3-64 of the predicate's text, and of the schemas that have added its columns.
     pub filter: u64,
     /// The positions, indexed by partition.
     pub positions: Vec<Position>,

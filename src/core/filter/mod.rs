@@ -14,7 +14,7 @@ mod equalities;
 use std::sync::Arc;
 
 pub use batch::{BatchFilter, Matches};
-use embergrid_base::row::{RowRef, Schema};
+use embergrid_base::row::{Column, RowRef, Schema};
 use embergrid_catalog::Map;
 use embergrid_definitions::expr::{Predicate, RowInput, StepBudget};
 use embergrid_types::{Error, KeyRef, MapId, Result, Timestamp};
@@ -79,14 +79,37 @@ impl RowFilter {
         self.equalities.hash_row(self.schema.as_deref(), record)
     }
 
+    /// The columns that the condition reads.
+    pub fn columns(&self) -> impl Iterator<Item = &Column> {
+        let indices = self.predicate.iter().flat_map(|predicate| predicate.columns());
+        indices.filter_map(|index| self.schema.as_ref()?.columns().get(index))
+    }
+
     /// Compiles the condition again if the map has a later schema, which reads the rows of all earlier ones.
+    ///
+    /// # Errors
+    /// `invalid` if a column of the condition was dropped or redefined. Its old values are gone, so nobody
+    /// can tell any more which rows the filter has selected so far.
     pub fn upgrade(&mut self, map: &Map) -> Result<()> {
         let map_schema = map.schema().map(|schema| schema.id());
         let own_schema = self.schema.as_ref().map(|schema| schema.id());
-        if map_schema > own_schema {
-            let condition = self.predicate.as_ref().map(|predicate| predicate.text().to_owned());
-            *self = RowFilter::new(map, condition.as_deref(), self.now)?;
+        if map_schema <= own_schema {
+            return Ok(());
         }
+
+        let is_kept = |old: &Column| {
+            let present = map.schema().and_then(|schema| schema.named(&old.name));
+            present.is_some_and(|present| present.since() == old.since())
+        };
+        if let Some(Column { name, .. }) = self.columns().find(|column| !is_kept(column)) {
+            return Err(Error::invalid(format!(
+                "the condition reads `{name}`, which was dropped or redefined"
+            ))
+            .hint("subscribe again, without a token"));
+        }
+
+        let condition = self.predicate.as_ref().map(|predicate| predicate.text().to_owned());
+        *self = RowFilter::new(map, condition.as_deref(), self.now)?;
         Ok(())
     }
 

@@ -133,6 +133,9 @@ pub(super) async fn copies(target: &Target<'_>) -> Result<JobPart> {
     let eraser = begin(target).await?;
     let mut part = JobPart::new(target.partition);
 
+    // A dropped column may hold copies too, which nothing below can see.
+    super::compact::repack_rows(target).await?;
+
     let mut rows = target.rows()?.into_iter();
     let mut select = |row: Record, _: &StepBudget| {
         if target.map.is_erased(&eraser, &row)? {

@@ -7,7 +7,7 @@
 use std::{pin::Pin, sync::Arc};
 
 use embergrid_catalog::JobPart;
-use embergrid_types::{Backoff, CatalogVersion, Error, Key, MapId, Now, PartitionId, Result};
+use embergrid_types::{Backoff, CatalogVersion, Error, Key, MapId, Now, PartitionId, Result, SchemaId};
 use serde::{Deserialize, Serialize};
 
 use super::{EventPage, EventQuery};
@@ -100,4 +100,6 @@ pub struct WantedRow {
     pub key: Key,
     /// The columns that the lookup copies. The others may be left out of the row.
     pub columns: Vec<usize>,
+    /// The schema in which `columns` are indices; `None` for a plain map.
+    pub schema: Option<SchemaId>,
 }

@@ -1,10 +1,10 @@
 //! PURE: jobs, the computations that work through the stored rows of a map (protocol rule 90).
 //!
-//! Jobs score or update rows, backfill added features, rebuild or verify window states (the summaries of
-//! events from which rolling features are read), and erase entities. A job has one or more *stages*, and each
-//! ends in all partitions before the next begins. The catalog records the current stage and its finished
-//! partitions, and every node works on the partitions that it is the primary of. One attempt at a stage is a
-//! [`Pass`].
+//! Jobs score or update rows, backfill added features, compact rows, rebuild or verify window states (the
+//! summaries of events from which rolling features are read), and erase entities. A job has one or more
+//! *stages*, and each ends in all partitions before the next begins. The catalog records the current stage
+//! and its finished partitions, and every node works on the partitions that it is the primary of. One attempt
+//! at a stage is a [`Pass`].
 //!
 //! A stage is an `async fn` that reads rows, computes, and submits its results to the primary. It reaches the
 //! world only through a [`Host`], and does a bounded amount of work between two polls. A node polls it on the
@@ -13,6 +13,7 @@
 //!
 //! Numbered rules are those of `src/docs/internals/protocol.md`.
 
+mod compact;
 mod erase;
 mod host;
 mod pace;

@@ -21,7 +21,8 @@ use embergrid_definitions::rolling::Horizons;
 use embergrid_types::{Backoff, Class, Error, ErrorDetail, MapId, PartitionId, Result, Timestamp};
 
 use super::{
-    Host, erase, rebuild::rebuild, replay::replay, score::score, seed::seed, update::update, verify,
+    Host, compact::compact, erase, rebuild::rebuild, replay::replay, score::score, seed::seed,
+    update::update, verify,
 };
 use crate::{
     partition::{Amendment, Barrier, BarrierPosition, JobWork, MapView, Rebase, View, WorkReply},
@@ -66,6 +67,7 @@ impl Pass {
             JobStage::Update => update(&target()?).await?,
             JobStage::RebuildContext | JobStage::RebuildRolling => return rebuild(&self, &partitions).await,
             JobStage::Seed => seed(&target()?).await?,
+            JobStage::Compact => compact(&target()?).await?,
             JobStage::EraseRows => erase::rows(&target()?).await?,
             JobStage::EraseWindows => erase::windows(&target()?).await?,
             JobStage::EraseCopies => erase::copies(&target()?).await?,

@@ -131,6 +131,14 @@ impl Plan {
         arguments: &Arguments,
     ) -> Result<Staged<Plan, Predictor>> {
         let Arguments { now, began_under, parameters, predicted } = arguments;
+        if let (Some(schema), Some(began_under)) = (context.map.and_then(Map::schema), began_under)
+            && schema.has_moved_since(*began_under)
+        {
+            // Its earlier rows would have other columns or types than the later ones.
+            return Err(Error::conflict("a column of the map was dropped or widened during the query")
+                .hint("run it again"));
+        }
+
         let scope = context.map.map_or(Scope::plain(None), Map::scope).with_now(Some(*now));
         let statement = SelectContext { began_under: *began_under, models: context, predicted };
         let select = match Select::compile(parsed, &scope.with_parameters(parameters), &statement)? {

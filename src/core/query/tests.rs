@@ -31,7 +31,7 @@ fn map(key: &str) -> Map {
         key_name: file.key_name,
         key_kind: file.key_kind,
         has_affinity_index: file.has_affinity_index,
-        kind: MapKind::Feature { schemas: vec![file.schema.unwrap().into()] },
+        kind: MapKind::Feature(file.schema.unwrap().into()),
         when_full: file.when_full,
         rolling: None,
         enrichment: file.enrichment,
@@ -43,6 +43,7 @@ fn map(key: &str) -> Map {
         erasures: 0,
         erased_at: None,
         copy_of: None,
+        freeze: None,
         latest_of: None,
     }
 }
@@ -357,8 +358,8 @@ fn a_column_that_is_added_during_a_query_does_not_change_it() {
     let before = map("");
     let schema = before.schema().unwrap();
     let columns = [&[Column::new("q", Kind::I64).nullable()], schema.columns()].concat();
-    let schemas = vec![schema.evolve(SchemaId(1), columns).unwrap().into()];
-    let after = Map { kind: MapKind::Feature { schemas }, ..before };
+    let schema = schema.evolve(SchemaId(1), columns, &[]).unwrap();
+    let after = Map { kind: MapKind::Feature(schema.into()), ..before };
     assert_eq!(plan(&after, "SELECT * FROM m").unwrap().select().outputs.len(), 5);
     plan(&after, "SELECT n / 2 AS q FROM m GROUP BY q").unwrap();
 }

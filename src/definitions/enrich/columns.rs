@@ -58,6 +58,7 @@ pub fn with_columns(
         let added = match section {
             Section::Windows(windows) => windows.active().map(column_of).collect(),
             Section::Lookup(lookup) => other(&lookup.map).and_then(|other| lookup_columns(lookup, other)),
+            Section::Dropped => continue,
         };
         columns.extend(added.map_err(|error| error.within(section))?);
     }
@@ -128,6 +129,7 @@ fn is_enriched(name: &str, enrichment: &Enrichment) -> bool {
     let is_context = enrichment.active().any(|(_, section)| match section {
         Section::Windows(windows) => windows.active().any(|feature| feature.name == name),
         Section::Lookup(lookup) => lookup.column_names().any(|column| column == name),
+        Section::Dropped => false,
     });
     is_context || enrichment.active_computed().any(|computed| computed.name == name)
 }

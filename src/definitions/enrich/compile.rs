@@ -132,6 +132,7 @@ impl Compiler<'_> {
                 // Retired windows are compiled too, because their layout is needed to read the summaries of
                 // events (window states) that are still stored.
                 definition::Section::Windows(windows) => self.windows(number, windows),
+                definition::Section::Dropped => continue,
                 definition::Section::Lookup(lookup) if lookup.is_retired => continue,
                 definition::Section::Lookup(lookup) => {
                     other(&lookup.map).and_then(|other| self.lookup(number, lookup, other))

@@ -7,7 +7,8 @@
 //! share one part of an entity's window state, whatever their windows.
 //!
 //! Stored window states identify a series by its position. So a later schema only appends series, and a
-//! series whose features are all *retired* (removed from the definition) keeps its place, empty.
+//! series whose features are all *retired* (removed from the definition) keeps its place, empty. That
+//! holds even after their columns, and the columns that they have read, are dropped.
 
 use std::sync::Arc;
 
@@ -21,7 +22,7 @@ use super::{
     EntityKind, Layout, Plan,
     layout::{Series, SeriesKind},
     plan::{FeaturePlan, SeriesPlan},
-    provenance::{copies_text, provenance_of},
+    provenance::{provenance_of, was_added_traced},
     timeline::EXACT_RECENT_EVENTS,
 };
 use crate::expr::{Expr, Predicate, Scope};
@@ -136,10 +137,9 @@ fn series_keep(kind: SeriesKind, features: &[Located<'_>], keep: u32) -> usize {
     }
 }
 
-/// A feature with the index of its column.
+/// A feature with its place in the history of the schema.
 struct Located<'a> {
     feature: &'a Feature,
-    column: usize,
     /// The schema that added the feature, or that revived it after it was retired.
     since: SchemaId,
 }
@@ -162,9 +162,10 @@ impl Located<'_> {
 fn group<'a>(schema: &Schema, rolling: &'a Rolling) -> Result<Vec<Vec<Located<'a>>>> {
     let mut features = Vec::with_capacity(rolling.features.len());
     for feature in &rolling.features {
-        let column = schema.require(&feature.name)?;
-        let since = feature.revived_at.unwrap_or(schema.columns()[column].since());
-        features.push(Located { feature, column, since });
+        let since = feature
+            .level(schema)
+            .ok_or_else(|| Error::invalid(format!("there is no column `{}`", feature.name)))?;
+        features.push(Located { feature, since });
     }
 
     // Plain counts come last among the features of their schema, so that they can join a series of numbers.
@@ -212,12 +213,8 @@ impl Plan {
         let mut series = Vec::new();
         for mut group in group(schema, rolling)? {
             let kind = series_kind(group[0].feature);
-            let (mut of, condition) = expressions(group[0].feature, schema, key)?;
             let since = group[0].since;
-            // A copied text is traced (stored with its provenance) even if no column holds that provenance
-            // yet: the map may gain other entities, and the format of a series cannot change then.
-            let is_traced =
-                copies_text(group[0].feature, schema) || provenance_of(schema, group[0].column).is_some();
+            let is_traced = was_added_traced(group[0].feature, schema, since);
 
             cold_sort_by_key(&mut group, |located| located.feature.window_ms);
             let mut windows_ms: Vec<i64> = group.iter().map(|located| located.feature.window_ms).collect();
@@ -228,9 +225,14 @@ impl Plan {
             if group.is_empty() {
                 windows_ms.clear();
             }
-            if group.iter().all(|located| located.feature.of.is_empty()) {
-                of.clear();
-            }
+
+            // Only an active feature is compiled, because a retired one may read a dropped column. All have
+            // the same condition, and the same values unless they are plain counts.
+            let with_values = group.iter().find(|located| !located.feature.of.is_empty());
+            let (of, condition) = match with_values.or(group.first()) {
+                Some(located) => expressions(located.feature, schema, key)?,
+                None => (Vec::new(), None),
+            };
 
             layout.push(Series {
                 kind,
@@ -240,22 +242,20 @@ impl Plan {
                 is_traced,
                 sorts_ties_as: None,
             });
-            let features = group.iter().map(|&Located { feature, column, .. }| FeaturePlan {
-                column,
-                provenance: provenance_of(schema, column),
-                kind: schema.columns()[column].kind,
-                aggregate: (!feature.of.is_empty()).then_some(feature.aggregate),
-                arguments: feature.arguments,
-                window_ms: feature.window_ms,
-            });
-            series.push(SeriesPlan {
-                since,
-                kind,
-                of,
-                condition,
-                keep: rolling.keep as usize,
-                features: features.collect(),
-            });
+
+            let mut features = Vec::with_capacity(group.len());
+            for Located { feature, .. } in group {
+                let column = schema.require(&feature.name)?;
+                features.push(FeaturePlan {
+                    column,
+                    provenance: provenance_of(schema, column),
+                    kind: schema.columns()[column].kind,
+                    aggregate: (!feature.of.is_empty()).then_some(feature.aggregate),
+                    arguments: feature.arguments,
+                    window_ms: feature.window_ms,
+                });
+            }
+            series.push(SeriesPlan { since, kind, of, condition, keep: rolling.keep as usize, features });
         }
 
         let retired = (0..schema.columns().len())

@@ -21,7 +21,7 @@ use embergrid_base::row::{
     Column, Kind, PROVENANCE_PREFIX, RowRef, Scalar, Schema,
     rolling_file::{Aggregate, Feature},
 };
-use embergrid_types::{Digest, KeyRef};
+use embergrid_types::{Digest, KeyRef, SchemaId};
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
@@ -134,6 +134,18 @@ pub(crate) fn is_copy(feature: &Feature) -> bool {
 pub(crate) fn copies_text(feature: &Feature, schema: &Schema) -> bool {
     is_copy(feature)
         && schema.named(&feature.name).is_some_and(|column| matches!(column.kind, Kind::Str | Kind::Bytes))
+}
+
+/// Whether the series of a feature that was added in the schema `since` is traced. The format of a series
+/// cannot change, so this depends only on the columns of that schema.
+///
+/// A copied text is traced even if no column holds its provenance yet, because the map may gain other
+/// entities.
+pub(super) fn was_added_traced(feature: &Feature, schema: &Schema, since: SchemaId) -> bool {
+    let history = schema.history();
+    let column = history.named_at(&feature.name, since);
+    let is_text = column.is_some_and(|column| matches!(column.kind, Kind::Str | Kind::Bytes));
+    is_copy(feature) && (is_text || history.named_at(&provenance_column(feature).name, since).is_some())
 }
 
 /// The hidden column for the provenance of a feature's value.

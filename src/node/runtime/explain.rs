@@ -119,7 +119,14 @@ fn explain_record(
         .or_else(|error| explained_column(former.iter(), schema, column).map_err(|_| error))?;
     let column = &schema.columns()[score.column].name;
     if row.is_stale(score.column) {
-        return Err(changed_inputs(&format!("scored and decided, so they do not explain `{column}`")));
+        let mut when = format!("scored and decided, so they do not explain `{column}`");
+        if let Some(input) = present.input_columns().find(|input| map.redefined.contains(input)) {
+            let input = &schema.columns()[input].name;
+            when = format!(
+                "scored, so they do not explain `{column}`: for example, `{input}` has been redefined"
+            );
+        }
+        return Err(changed_inputs(&when));
     }
     let stored = row.value(score.column).as_f64().ok_or_else(|| {
         Error::not_found(format!("the score `{column}` of this row is null"))
@@ -130,7 +137,11 @@ fn explain_record(
         error.within(format_args!("the revision that scored `{column}` is gone")).hint(EXPLAIN_VALUES)
     })?;
     let version = catalog.model_of(&binding)?.ok_or_else(|| Error::internal("a score has no model"))?;
-    let compiled = compile_to_explain(&binding, &map.map, version)?;
+    let compiled = compile_to_explain(&binding, &map.map, version).map_err(|error| {
+        error
+            .within(format_args!("the revision that scored `{column}` no longer fits the map"))
+            .hint(EXPLAIN_VALUES)
+    })?;
     let score = compiled.explained_score(schema, Some(column))?;
     let (explainer, report) = begin(models, version, &compiled, score)?;
     let explained = explainer.explain(&row, &Key::from_packed(record.key())?)?;

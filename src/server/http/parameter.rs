@@ -107,8 +107,8 @@ query! {
     FROM "from": String;
     /// Checks everything and reports the outcome, but changes nothing.
     DRY_RUN "dry_run": bool;
-    /// Accepts a change even if a binding can then not be rolled back, another model version fills a vector
-    /// column, or the records of a source may count twice in rolling features.
+    /// Accepts a change even if it redefines a feature, a binding can then not be rolled back, another model
+    /// version fills a vector column, or the records of a source may count twice in rolling features.
     FORCE "force": bool;
     /// Refuses the request if the resource exists.
     CREATE_ONLY "create_only": bool;

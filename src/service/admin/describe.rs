@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use embergrid_base::row::Kind;
-use embergrid_catalog::{Action, Binding, Catalog, Map, MapKind};
-use embergrid_client::wire::v1;
+use embergrid_catalog::{Action, Binding, Catalog, Map};
+use embergrid_client::wire::{schema_chain, v1};
 use embergrid_core::partition::{MapView, View};
 use embergrid_types::Result;
 
@@ -38,10 +38,7 @@ impl Service {
 /// Describes a map. Its compiled form is taken from `view`, unless that is of another version than the
 /// catalog.
 fn map(catalog: &Catalog, view: &View, map: &Arc<Map>) -> Result<v1::MapDescription> {
-    let schemas = match &map.kind {
-        MapKind::Plain => Vec::new(),
-        MapKind::Feature { schemas } => schemas.iter().map(|schema| schema.as_ref().into()).collect(),
-    };
+    let schemas = map.schema().map(|schema| schema_chain(schema)).unwrap_or_default();
     let compiled = match view.maps.get(&map.id) {
         Some(compiled) if view.version == catalog.version => compiled.clone(),
         _ => Arc::new(MapView::compile(catalog, map)?),

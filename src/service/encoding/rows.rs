@@ -173,8 +173,12 @@ fn wire_value(scalar: Scalar<'_>) -> v1::Value {
     v1::Value { kind: Some(kind) }
 }
 
-/// Encodes a row as it is stored.
+/// Encodes a row as it is stored, but never with the values of a dropped column.
 pub fn stored(map: &MapView, record: &Record) -> v1::Stored {
+    // The id of the present schema also tells a client with a former one to fetch it.
+    let repacked = map.repacked_if_moved(record.value()).ok().flatten();
+    let value = repacked.unwrap_or_else(|| Bytes::copy_from_slice(record.value()));
+
     let version = record.row_version().0;
     let lineage = record
         .lineage()
@@ -185,12 +189,7 @@ pub fn stored(map: &MapView, record: &Record) -> v1::Stored {
             row_version: from.kept_from.map_or(version, |scored| scored.0),
         })
         .collect();
-    v1::Stored {
-        value: Bytes::copy_from_slice(record.value()),
-        version,
-        lineage,
-        unscored: unscored(map, record),
-    }
+    v1::Stored { value, version, lineage, unscored: unscored(map, record) }
 }
 
 /// Encodes the reasons for a row's null scores.

@@ -218,7 +218,8 @@ impl Fingerprinter {
             match value {
                 Scalar::Null => continue,
                 Scalar::Bool(value) => self.bytes([value.into()]),
-                Scalar::I32(value) => self.bytes(value.to_le_bytes()),
+                // The column may be widened between two attempts.
+                Scalar::I32(value) => self.bytes(i64::from(value).to_le_bytes()),
                 Scalar::I64(value) | Scalar::Timestamp(Timestamp(value)) => self.bytes(value.to_le_bytes()),
                 Scalar::F32(value) => self.bytes(value.to_le_bytes()),
                 Scalar::F64(value) => self.bytes(value.to_le_bytes()),

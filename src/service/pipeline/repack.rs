@@ -1,9 +1,9 @@
-//! Handles puts whose map gains a column while their request is in progress.
+//! Handles puts whose map changes its columns while their request is in progress.
 //!
 //! Such a row was packed under the schema with which the request began. It is packed again under the present
-//! schema, unless it cannot do without the new column.
+//! schema, unless it cannot do without a new column.
 
-use embergrid_base::row::{RowRef, added_since, outdated_row, with_scores, written_under};
+use embergrid_base::row::{RowRef, added_since, outdated_layout, outdated_row, with_scores, written_under};
 use embergrid_client::wire::v1::{PutOp, op::Verb};
 use embergrid_core::partition::{MapView, View};
 use embergrid_types::Result;
@@ -25,16 +25,23 @@ impl<S: AnswerSink> Batch<'_, S> {
     }
 }
 
-/// Packs the row of a put again, if the map in `view` has columns that the row lacks.
+/// Packs the row of a put again, if the map in `view` has columns that the row lacks, or has dropped or
+/// widened one since the request began.
 ///
 /// # Errors
-/// `outdated` if the row already lacked a column when the request began, or if a model or a rule would read a
+/// `outdated` if the row was already outdated when the request began, or if a model or a rule would read a
 /// null in a new column.
 fn repack(put: &mut PutOp, opened: &MapView, view: &View) -> Result<()> {
     let Some(map) = view.maps.get(&opened.map.id) else { return Ok(()) };
     let (Some(schema), Some(opened_schema)) = (map.map.schema(), opened.map.schema()) else { return Ok(()) };
     let Some(row_schema) = written_under(&put.value) else { return Ok(()) };
-    if row_schema >= schema.id() || added_since(schema, row_schema).next().is_none() {
+    if row_schema >= schema.id() {
+        return Ok(());
+    }
+    if opened_schema.has_moved_since(row_schema) {
+        return Err(outdated_layout());
+    }
+    if !schema.has_moved_since(row_schema) && added_since(schema, row_schema).next().is_none() {
         return Ok(());
     }
 

@@ -2,7 +2,7 @@
 
 use embergrid_client::{
     AccessToken, Subscribe,
-    admin::{Backtest, BacktestReport, CancelJob},
+    admin::{Apply, Backtest, BacktestReport, CancelJob},
     report::job::JobKind,
     wire::{ClientFrame, v1},
 };
@@ -223,4 +223,26 @@ async fn a_backtest_belongs_to_its_user_and_its_report_to_the_readers() {
         assert_eq!(user.jobs().await.unwrap().len(), usize::from(controls));
     }
     guarded.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn dropping_a_column_takes_the_grants_of_a_correction_and_is_audited() {
+    let guarded = Guarded::start().await;
+    let client = guarded.client(&admin()).await;
+    let keys = "[map.notes]\nkey = { name = 'id', type = 'i64' }\n";
+    let notes = format!("{keys}columns = [{{ name = 'text', type = 'str' }}]");
+    client.call(Apply::document("notes", notes)).await.unwrap();
+    client.map("notes").await.unwrap().set(1, &serde_json::json!({ "text": "a" })).await.unwrap();
+
+    let drop = Apply { drop: vec!["notes.text".to_owned()], ..Apply::document("notes", keys) };
+    let definer = guarded.client(&client.add_user("definer", ["admin:notes"]).await.unwrap()).await;
+    assert_eq!(definer.call(drop.clone()).await.unwrap_err().class, Class::Denied);
+    let grants = ["admin:notes", "read:notes", "write:notes"];
+    guarded.client(&client.add_user("owner", grants).await.unwrap()).await.call(drop).await.unwrap();
+
+    let records = guarded.stop().await;
+    let is_the_drop = |record: &serde_json::Value| {
+        record["user"] == "owner" && record["detail"].as_str().is_some_and(|text| text.contains("drops text"))
+    };
+    assert!(records.iter().any(is_the_drop), "{records:?}");
 }

@@ -23,7 +23,7 @@ static SCHEMA: LazyLock<Schema> = LazyLock::new(|| {
     let schema = Schema::new(SchemaId(7), columns.clone()).expect("a schema");
     columns.insert(9, Column::new("note", Kind::Str).nullable());
     columns.push(Column::score("label", Kind::Str));
-    schema.evolve(SchemaId(8), columns).expect("a later one")
+    schema.evolve(SchemaId(8), columns, &[]).expect("a later one")
 });
 
 /// Reads the bytes as a row, a key and a record.

@@ -156,6 +156,14 @@ pub(crate) fn record_new(catalog: &mut Catalog, at: Timestamp) -> BTreeSet<MapId
     new.iter().map(|binding| binding.map).collect()
 }
 
+/// Gives the revisions of a map to the one that has been recreated in its place.
+pub(crate) fn move_to(catalog: &mut Catalog, old: MapId, new: MapId) {
+    let all = Arc::make_mut(&mut catalog.stored.revision_logs).values_mut().flat_map(BTreeMap::values_mut);
+    for revision in all.filter(|revision| revision.map == old) {
+        Arc::make_mut(revision).map = new;
+    }
+}
+
 /// Marks the revisions of a deleted model, so that they do not resolve to a later model of the same name.
 pub(crate) fn orphan(catalog: &mut Catalog, model: &str) {
     let all = Arc::make_mut(&mut catalog.stored.revision_logs).values_mut().flat_map(BTreeMap::values_mut);

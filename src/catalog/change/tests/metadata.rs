@@ -114,7 +114,7 @@ pub(super) fn binding(name: &str, column: &str, model: &str) -> BindingFile {
         rollout: None,
         mode: Mode::Sync,
         deadline_ms: 50,
-        on_deadline: OnDeadline::Reject,
+        on_deadline: Some(OnDeadline::Reject),
         nan: Nan::Pass,
         features: [].into(),
         outputs: [(column.to_owned(), "p.malignant".to_owned())].into(),
@@ -198,15 +198,15 @@ fn a_map_is_created_once_and_takes_nullable_columns() {
     let map = catalog.map("screening").unwrap();
     assert_eq!(map.schema().unwrap().column("diagnosis"), Some(1));
     assert_eq!((map.id, map.schema().unwrap().id()), (MapId(1), SchemaId(2)));
-    assert!(map.schema().unwrap().reads(SchemaId(1)));
+    assert_eq!(map.schema().unwrap().history().ids(), [SchemaId(1), SchemaId(2)]);
 
     let plain = Command::apply_map(&MapFile::plain("cache"));
     assert_eq!(catalog.apply(&plain), applied(Outcome::Created));
     assert_eq!(catalog.apply(&plain), applied(Outcome::Unchanged));
     assert_eq!(
         refused(&mut catalog, &Command::apply_map(&MapFile::plain("screening"))),
-        "conflict: map `screening`: the key is `id, of type i64`, not `unnamed, of any type` (a key never changes: keep it, \
-         or create a map with the new key under another name, and load the rows into that)"
+        "conflict: map `screening`: the key is `id, of type i64`, not `unnamed, of any type` (the key changes \
+         only in a map without rows and window states: keep it, or export the rows, and load them into a new map)"
     );
     assert!(refused(&mut catalog, &Command::apply_map(&MapFile::plain("a b"))).contains("cannot name a map"));
 }
@@ -223,7 +223,7 @@ fn an_added_affinity_is_refused_as_a_change_of_the_key() {
     catalog.apply(&readings("")).unwrap();
     let refusal = refused(&mut catalog, &readings(", affinity = 'probe'"));
     assert!(
-        refusal.contains("no affinity, and the file has the affinity `probe` (a key never changes"),
+        refusal.contains("no affinity, and the file has the affinity `probe` (the key changes only"),
         "{refusal}"
     );
 }
@@ -246,8 +246,7 @@ fn another_definition_of_a_map_is_a_conflict_that_names_the_column() {
         refusal.strip_prefix("conflict: map `screening`: ").unwrap().split(" (").next().unwrap().to_owned()
     };
     assert_eq!(changed(&|columns| columns[0].kind = Kind::F32), "the column `radius` is f64, not f32");
-    assert_eq!(changed(&|columns| columns[0].nullable = true), "the column `radius` is not nullable");
-    assert_eq!(changed(&|columns| columns[0].max = Some(9.5)), "the column `radius` has min 0 and max none");
+    assert_eq!(changed(&|columns| columns[0].max = Some(9.5)), "the column `radius` takes at least 0");
     assert_eq!(changed(&|columns| columns[0].name = "x".into()), "the column `radius` is missing");
     assert_eq!(
         changed(&|columns| {
@@ -424,6 +423,21 @@ fn a_binding_remembers_its_last_definitions_and_whether_their_model_was_removed(
 }
 
 #[test]
+fn a_binding_adds_the_score_column_that_its_map_lacks() {
+    let mut catalog = toured();
+    let second = Command::apply_binding(&binding("second", "risk", "cancer@champion"));
+    assert_eq!(catalog.apply(&second), applied(Outcome::Created));
+    assert_eq!(catalog.apply(&second), applied(Outcome::Unchanged));
+
+    let schema = catalog.map("screening").unwrap().schema().unwrap();
+    let risk = &schema.columns()[schema.require("risk").unwrap()];
+    assert!(risk.is_score && risk.kind == Kind::F32, "{risk:?}");
+
+    // The map's file does not have to name the column afterwards.
+    assert_eq!(catalog.apply(&Command::apply_map(&screening())), applied(Outcome::Unchanged));
+}
+
+#[test]
 fn a_binding_of_things_that_are_not_there_is_refused() {
     let mut catalog = toured();
     let mut refusal = |edit: &dyn Fn(&mut BindingSpec)| {
@@ -442,10 +456,6 @@ fn a_binding_of_things_that_are_not_there_is_refused() {
     assert_eq!(
         refusal(&|spec| spec.model = "cancer@champio".parse().ok()),
         "not_found: binding `second`: model `cancer`: there is no alias `champio` (did you mean `champion`?)"
-    );
-    assert_eq!(
-        refusal(&|spec| spec.outputs = [("malignan".to_owned(), "p".to_owned())].into()),
-        "invalid: binding `second`: there is no column `malignan` (did you mean `malignant`?)"
     );
     assert_eq!(
         refusal(&|spec| spec.outputs = [("radius".to_owned(), "p".to_owned())].into()),

@@ -142,12 +142,13 @@ fn lookups<'a>(view: &'a MapView, mode: ReplayMode, row: &Record) -> Result<Vec<
         }
         let Some(key) = section.key(&row_input)? else { continue };
         let columns = lookup.columns.iter().map(|(column, _)| *column).collect();
+        let schema = lookup.schema.as_ref().map(|schema| schema.id());
 
         // The section from `gaps` is borrowed only as long as the row, so it is taken from the view again.
         if let Some(enricher) = &view.enricher
             && let Some(section) = enricher.section(section.number)
         {
-            wanted.push((section, WantedRow { map: lookup.map, key, columns }));
+            wanted.push((section, WantedRow { map: lookup.map, key, columns, schema }));
         }
     }
     Ok(wanted)

@@ -86,9 +86,14 @@ impl WritePath<'_> {
             }
             outgoing.extend(events.into_iter().map(|event| (RowId::of(old.key()), event)));
             stored.incidents.extend(incidents);
-            if new != old {
-                stored.changes.push(Change::Scored { map, old, new });
+            if new == old {
+                continue;
             }
+            stored.changes.push(if kind.changes_values() {
+                Change::Scored { map, old, new }
+            } else {
+                Change::Ttl { map, old, new }
+            });
         }
 
         // Events for entities in other partitions commit with their rows, into the outbox from which they are

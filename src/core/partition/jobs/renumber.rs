@@ -15,7 +15,7 @@
 
 use std::collections::HashMap;
 
-use embergrid_base::row::{CREATED, Editor, RowRef, Scalar};
+use embergrid_base::row::{RowRef, Scalar, with_scores};
 use embergrid_catalog::RestoredMap;
 use embergrid_types::{Error, MapId, Result, RowVersion, Seq, affinity_of};
 
@@ -122,21 +122,14 @@ impl Renumbering {
         let latest_version = self.latest_version(map, record);
         let creation = Creation::decode(created(plan, record)).restored(self.last, latest_version).encode();
 
-        // The row is edited under the schema that it was packed with. If that is from before the map had
-        // rolling features, it lacks the column, and the row is repacked under the present one.
-        let own_schema = map.map.schemas().iter().find(|schema| schema.id() == row.schema_id());
-        let (schema, column) = match own_schema {
-            Some(own) if let Some(column) = own.column(CREATED) => (own, column),
-            _ => (&plan.schema, plan.created),
-        };
-        let edited = Editor::new(schema, record.value()).and_then(|mut editor| {
-            editor.set(column, Scalar::I64(creation))?;
-            editor.finish()
-        });
+        // The row keeps its layout, so that it does not grow.
+        if let Some(edited) = row.with_i64(plan.created, creation) {
+            return Ok(Some(edited));
+        }
 
-        // A new column does not fit into a row at the size limit. Such a row loses its place in the order,
-        // but is restored.
-        if row.is_null(plan.created) { Ok(edited.ok()) } else { edited.map(Some) }
+        // A row from before the map had rolling features lacks the column, and is repacked. If it is at the
+        // size limit, the column does not fit. Such a row loses its place in the order, but is restored.
+        Ok(with_scores(&plan.schema, record.value(), &[(plan.created, Scalar::I64(creation))]).ok())
     }
 
     /// The version that the latest row of an event's entity has in the backup, if there is such a row.

@@ -43,6 +43,11 @@ pub trait Rebase: Debug + Send + Sync {
     fn needs_memory(&self) -> bool {
         true
     }
+
+    /// Whether its amendments change anything that a reader can see. If not, subscribers get no events.
+    fn changes_values(&self) -> bool {
+        true
+    }
 }
 
 impl Amendment {

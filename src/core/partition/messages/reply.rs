@@ -44,7 +44,7 @@ pub enum WorkReply {
 
 impl WorkReply {
     /// The position in the reply to a barrier; `internal` for any other reply.
-    pub(crate) fn into_position(self) -> Result<BarrierPosition, Error> {
+    pub fn into_position(self) -> Result<BarrierPosition, Error> {
         match self {
             WorkReply::Reached(reached) => Ok(reached),
             other => Err(other.unexpected()),

@@ -100,7 +100,8 @@ pub enum Change {
         new: Record,
     },
     /// The lifetime of a row changes: its expiry, or its source tag, by which a source that reads its whole
-    /// table again decides whether to remove it. Its version stays.
+    /// table again decides whether to remove it. Its version and its values stay, and subscribers get no
+    /// event. A compaction, which only repacks the row, is logged like this too.
     Ttl {
         /// The map.
         map: MapId,

@@ -33,7 +33,8 @@ pub(crate) enum ReplayMode {
 ///
 /// Decisions and the scores that they rest on stay, and become stale if their inputs change. In the mode
 /// `Fill`, other scores whose inputs change are void and owed again, as are the later scores that were
-/// computed from them. A recompute leaves those scores to `job score`.
+/// computed from them. A recompute leaves those scores to `job score`. So does a redefinition, which counts
+/// as a correction: the scores that have read the old values stay, and become stale.
 pub(crate) fn with_features(
     map: &MapView,
     old: &Record,
@@ -48,7 +49,10 @@ pub(crate) fn with_features(
 
     let before = RowRef::trusted(schema, old.value())?;
     let after = RowRef::trusted(schema, filled)?;
-    let differs = |column: usize| before.differs(&after, column);
+    // The old value of a redefined column is gone, so the new one counts as different even if it is null.
+    let is_redefined =
+        |column: usize| map.redefined.contains(&column) && before.lacks(column) && !after.lacks(column);
+    let differs = |column: usize| before.differs(&after, column) || is_redefined(column);
     let mut editor = Editor::new(schema, filled)?;
 
     // Each score that has read a changed column becomes stale or void. The row's lineage has an entry for
@@ -63,6 +67,8 @@ pub(crate) fn with_features(
         if map.is_behind_decision(binding, old) {
             stale.extend(binding.columns_under(entry.binding));
             editor.mark(map.decisions_on(binding, old).map(|decider| decider.column));
+        } else if !entry.is_refused() && was_read(binding, Some(entry), is_redefined) {
+            stale.extend(binding.columns_under(entry.binding));
         } else if mode == ReplayMode::Fill {
             for column in binding.columns_under(entry.binding) {
                 editor.set(column, Scalar::Null)?;
@@ -76,7 +82,8 @@ pub(crate) fn with_features(
     // does not count: it may be newer than the rules that decided the row.
     for decider in &map.deciders {
         let is_decided = !before.is_null(decider.column);
-        if is_decided && decider.inputs_for(before).any(|column| differs(column) && !before.lacks(column)) {
+        let is_changed = |column: usize| is_redefined(column) || (differs(column) && !before.lacks(column));
+        if is_decided && decider.inputs_for(before).any(is_changed) {
             editor.mark([decider.column]);
         }
     }

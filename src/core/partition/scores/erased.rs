@@ -12,7 +12,7 @@
 //! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_api::report::reasons::StoredReasons;
-use embergrid_base::row::{CONTEXT, Editor, RowRef, Scalar, Schema};
+use embergrid_base::row::{CONTEXT, Editor, PROVENANCE_PREFIX, RowRef, Scalar, Schema};
 use embergrid_definitions::erasure::Eraser;
 use embergrid_types::{Key, Result, RowVersion};
 
@@ -56,15 +56,21 @@ impl MapView {
         self.without_quotes(before, &erased).map(Some)
     }
 
-    /// Cleans up a row whose features a job has computed again. `before` is the row as it was.
+    /// Cleans up a row that a job has compacted, or whose features it has computed again. `before` is the row
+    /// as it was.
     ///
-    /// If a copied value has been replaced together with its provenance, a later erasure would not find this
-    /// row any more. So the texts that quote the old value are removed now.
+    /// If a copied value has been replaced or dropped together with its provenance, a later erasure would not
+    /// find this row any more. So the texts that quote the old value are removed now.
     pub(crate) fn without_untraceable(&self, before: RowRef<'_>, record: Record) -> Result<Record> {
         let after = RowRef::trusted(before.schema(), record.value())?;
         let mut provenance = self.plans().flat_map(|(_, plan)| plan.provenance_columns());
-        let has_lost = provenance.any(|column| !before.is_null(column) && before.differs(&after, column));
-        if has_lost { self.without_quotes(before, &record) } else { Ok(record) }
+        let is_replaced = provenance.any(|column| !before.is_null(column) && before.differs(&after, column));
+
+        let mut dropped = before.schema().history().dropped_since(before.schema_id());
+        let is_dropped =
+            before.is_moved() && dropped.any(|column| column.name.starts_with(PROVENANCE_PREFIX));
+
+        if is_replaced || is_dropped { self.without_quotes(before, &record) } else { Ok(record) }
     }
 
     /// The row without anything that may still show a value which it had `before`.

@@ -32,7 +32,7 @@ impl Dependencies {
         // A lookup of a map that is not found is no error: a retired lookup may name a dropped map.
         let looked_up = map.enrichment.sections.iter().filter_map(|section| match section {
             Section::Lookup(lookup) => catalog.map(&lookup.map).ok(),
-            Section::Windows(_) => None,
+            Section::Windows(_) | Section::Dropped => None,
         });
         let latest = map.latest().and_then(|latest| catalog.map(&latest.map).ok());
 

@@ -31,8 +31,9 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use embergrid_api::resource::binding::Mode;
-use embergrid_base::row::{Kind, schema_file::WhenFull};
+use embergrid_base::row::{Editor, Kind, schema_file::WhenFull, written_under};
 use embergrid_catalog::{Catalog, Map, Processors, Purge, Restoring};
 use embergrid_definitions::{
     enrich::{Enricher, Incident, Section},
@@ -149,6 +150,8 @@ pub struct MapView {
     pub(crate) retired: Vec<usize>,
     /// The columns of the rolling features that were added after the map was created.
     pub(crate) added_features: Vec<usize>,
+    /// The columns that have replaced a dropped one of the same name. Scores may have read the old values.
+    pub redefined: Vec<usize>,
     /// Its [column of the event time](Map::time_column).
     pub(crate) time_column: Option<usize>,
     /// The definitions that this view was compiled from.
@@ -190,6 +193,7 @@ impl MapView {
             latest: LatestPlan::compile(catalog, map)?,
             text_scores,
             added_features: Vec::new(),
+            redefined: map.schema().into_iter().flat_map(|schema| schema.redefined()).collect(),
             retired: retired_columns(catalog, map),
             dependencies: Dependencies::of(catalog, map)?,
         };
@@ -216,6 +220,20 @@ impl MapView {
         let scores_us: u64 = awaited.map(|binding| binding.deadline_us).sum();
         let candidate_us = self.candidate.as_ref().map_or(0, |candidate| candidate.view.longest_wait_us());
         candidate_us.max(context_us + scores_us)
+    }
+
+    /// A packed row in the present layout, if a column has been dropped or widened since it was packed.
+    ///
+    /// # Errors
+    /// `invalid` if the row is malformed, or too long with its wider columns.
+    #[inline]
+    pub fn repacked_if_moved(&self, row: &[u8]) -> Result<Option<Bytes>> {
+        match self.map.schema() {
+            Some(schema) if written_under(row).is_some_and(|id| schema.has_moved_since(id)) => {
+                Ok(Some(Editor::new(schema, row)?.finish()?.into()))
+            }
+            _ => Ok(None),
+        }
     }
 
     /// The retired columns that hold the outcomes of decisions.

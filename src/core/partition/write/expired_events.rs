@@ -177,10 +177,10 @@ fn read_watermark(log: &LogWriter<'_>, map: MapId, id: u64) -> Option<Timestamp>
     Some(Timestamp(i64::try_from(seconds.saturating_mul(1_000)).unwrap_or(i64::MAX)))
 }
 
-/// The id of a column's horizon. It is based on the column's place in a packed row, which never changes,
-/// while its index does when others are added before it.
+/// The id of a column's horizon. It is based on the column's ordinal, which never changes, while its
+/// index does when others are added or dropped before it.
 fn column_id(schema: &Schema, column: usize) -> u64 {
-    FIRST_ID + schema.slot(column).map_or(0, |slot| slot.rank() as u64)
+    FIRST_ID + schema.history().ordinal(&schema.columns()[column]) as u64
 }
 
 /// The column of the latest time at which a map or a section counts a row. That is the event time, except for

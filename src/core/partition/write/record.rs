@@ -348,12 +348,12 @@ fn absent_columns(record: &SourceRecord, row: RowRef<'_>) -> impl Iterator<Item 
     columns(row, &record.absent).chain(added)
 }
 
-/// Translates indices in the schema that has packed a row to those in the schema that reads it.
+/// Translates indices in the schema that has packed a row to those in the schema that reads it. Dropped
+/// columns are left out.
 fn columns(row: RowRef<'_>, indices: &[u16]) -> impl Iterator<Item = usize> {
-    indices.iter().filter_map(move |index| {
-        let (column, _) = row.schema().columns_at(row.schema_id()).nth(usize::from(*index))?;
-        Some(column)
-    })
+    indices
+        .iter()
+        .filter_map(move |index| row.schema().indices_of(row.schema_id()).nth(usize::from(*index))?)
 }
 
 /// Refuses to insert a replacement that leaves out unchanged columns, since there is no stored row to take

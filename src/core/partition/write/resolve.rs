@@ -163,6 +163,10 @@ impl WritePath<'_> {
         value: &Bytes,
         lifetime: Lifetime,
     ) -> Result<ControlFlow<Completion, Stage>> {
+        // The row was packed before a column was dropped, and its partition may be compacted already.
+        let repacked = view.repacked_if_moved(value)?;
+        let value = repacked.as_ref().unwrap_or(value);
+
         if op.policy.stores {
             let len = stored_len(view, value)?;
             self.log.head.charges.check(&view.map, old.as_ref(), len)?;

@@ -80,10 +80,14 @@ impl Differences {
                     differences.unstated.push(column);
                 }
             } else if stored.differs(&written, column) {
-                // A correction may leave columns out. Any other put may be a retry with a new time.
+                // A correction may leave columns out. Any other write may be a retry: with a new time, or
+                // with a number that was rounded when it was stored.
                 let is_event_time = map.time_column == Some(column);
-                let is_unstated =
-                    if op.policy.corrects { is_omitted } else { is_client_put && is_event_time };
+                let is_unstated = if op.policy.corrects {
+                    is_omitted
+                } else {
+                    (is_client_put && is_event_time) || stored.is_rounded_from(&written, column)
+                };
                 if is_unstated {
                     differences.unstated.push(column);
                 } else {

@@ -185,7 +185,7 @@ fn an_update_keeps_a_value_missing_until_it_states_one() {
     let columns = ["a", "x", "y", "z"].map(|name| Column::new(name, Kind::I64).nullable());
     let first = Schema::new(SchemaId(1), columns[..1].to_vec()).unwrap();
     let old = Builder::new(&first).finish().unwrap();
-    let schema = first.evolve(SchemaId(2), columns.to_vec()).unwrap();
+    let schema = first.evolve(SchemaId(2), columns.to_vec(), &[]).unwrap();
     let update = Update::parse("SET x = x + 1, y = NULL", &Scope::feature(&schema, None)).unwrap();
     let new = update.apply(RowRef::new(&schema, &old).unwrap(), KeyRef::I64(0)).unwrap();
     assert_eq!(

@@ -146,7 +146,7 @@ fn a_row_of_another_schema_is_refused() {
     let schema = schema();
     let mut columns = schema.columns().to_vec();
     columns.insert(0, Column::new("new", Kind::I64).nullable());
-    let newer = schema.evolve(SchemaId(2), columns).unwrap();
+    let newer = schema.evolve(SchemaId(2), columns, &[]).unwrap();
     let bytes = row(&schema);
     let steps = StepBudget::for_row();
     let row_input = RowInput::row(RowRef::new(&newer, &bytes).unwrap(), KeyRef::I64(42), &steps);

@@ -102,7 +102,7 @@ struct Batch {
 impl Batch {
     fn new(rng: &mut TestRng, rows: usize) -> Self {
         let older = Schema::new(SchemaId(1), schema().columns()[..5].to_vec()).unwrap();
-        let schema = older.evolve(SchemaId(2), schema().columns().to_vec()).unwrap();
+        let schema = older.evolve(SchemaId(2), schema().columns().to_vec(), &[]).unwrap();
         let row = |_| {
             let schema = pick(rng, &[&older, &schema, &schema, &schema]);
             let mut row = Editor::new(schema, &Builder::new(schema).finish().unwrap()).unwrap();

@@ -299,7 +299,7 @@ fn the_estimate_of_a_large_set_is_that_of_the_smallest_hashes_of_all_its_events(
 fn definitions_that_cannot_work_are_refused() {
     let file = format!("{HEAD}features = [{{ name = 'f', agg = 'sum', of = 'x', over = '1d' }}]");
     for (from, to, message) in [
-        (", affinity = \"card\"", "", "m.toml:7: the entity `card` is not the affinity"),
+        ("entity = \"card\"", "entity = \"x\"", "m.toml:7: the entity `x` is not the affinity"),
         ("affinity = \"card\"", "affinity = \"x\"", "m.toml:3: the column `x` cannot be the affinity"),
         ("time = \"time\"", "time = \"x\"", "m.toml:8: the column `x` cannot hold the time"),
         ("lateness = \"1h\"", "keep = 0", "m.toml:9: `keep` is 0, not 1 to 100000"),

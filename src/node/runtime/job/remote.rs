@@ -129,7 +129,11 @@ fn project(grid: &Grid, wanted: &WantedRow, row: Record) -> Result<Record> {
     // A lookup copies nothing from a map without columns.
     let Some(schema) = map.map.schema() else { return Ok(Record::of(row.key(), &[])) };
 
-    // A column that this node does not know yet is missing in its rows too.
+    // Under another schema, the indices may name other columns.
+    if wanted.schema != Some(schema.id()) {
+        return Ok(row);
+    }
+
     let columns = wanted.columns.iter().copied().filter(|column| *column < schema.columns().len());
     let mut projected = Editor::blank(schema);
     projected.copy(RowRef::trusted(schema, row.value())?, columns)?;

@@ -123,8 +123,8 @@ impl Subscription {
             catalog: grid.follow(),
             fan_in,
             queue,
+            condition_hash: open::condition_hash(&filter),
             local: LocalSpec::new(id, filter, &spec),
-            condition_hash: open::condition_hash(spec.condition.as_deref()),
             remote: Arc::new(spec),
             nodes: BTreeMap::new(),
         };

@@ -31,7 +31,7 @@ impl Grid {
         let map = self.catalog().map(map)?.clone();
         let filter = RowFilter::compile(&map, condition)?;
         let start = match from {
-            Some(text) => self.resume(text, &map, Some(condition_hash(condition)))?,
+            Some(text) => self.resume(text, &map, Some(condition_hash(&filter)))?,
             None => {
                 let start = if snapshot { Start::Snapshot } else { Start::Now };
                 vec![start; usize::from(self.partition_count())]
@@ -97,7 +97,12 @@ impl Grid {
     }
 }
 
-/// Identifies a subscription's condition in its tokens.
-pub(super) fn condition_hash(condition: Option<&str>) -> u64 {
-    xxh3_64(condition.unwrap_or_default().as_bytes())
+/// Identifies a subscription's condition in its tokens. It becomes another one if a column that it reads is
+/// redefined.
+pub(super) fn condition_hash(filter: &RowFilter) -> u64 {
+    let mut identity = filter.predicate().map_or("", |predicate| predicate.text()).as_bytes().to_vec();
+    for column in filter.columns() {
+        identity.extend(column.since().0.to_le_bytes());
+    }
+    xxh3_64(&identity)
 }

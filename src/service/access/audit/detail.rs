@@ -8,11 +8,12 @@
 //! a WebAssembly module that changes a row. An *apply* creates or changes such resources.
 
 use embergrid_api::resource::{
-    Applied, Json, Spec, binding::BindingSpec, model::ModelSpec, processor::ProcessorSpec, sink::SinkSpec,
+    Applied, Json, Spec, binding::BindingSpec, map::MapSpec, model::ModelSpec, processor::ProcessorSpec,
+    sink::SinkSpec,
 };
 use embergrid_catalog::{Binding, Catalog, RowUpdate};
 use embergrid_definitions::expr::{Predicate, mask_literals};
-use embergrid_types::{Digest, JobId, Timestamp};
+use embergrid_types::{Digest, JobId, Timestamp, shown_name};
 
 /// Describes the rows that a condition selects. The condition must have compiled.
 pub(crate) fn rows(condition: Option<&str>) -> String {
@@ -89,6 +90,29 @@ pub(crate) fn applied(after: &Catalog, Applied { resource, outcome, .. }: &Appli
         _ => {}
     }
     details
+}
+
+/// The columns of an applied map that lose their stored values.
+pub(crate) fn lost_values(
+    before: &Catalog,
+    after: &Catalog,
+    Applied { resource, .. }: &Applied,
+) -> Vec<String> {
+    if resource.kind != MapSpec::KIND {
+        return Vec::new();
+    }
+    let (Ok(old), Ok(new)) = (before.map(&resource.name), after.map(&resource.name)) else {
+        return Vec::new();
+    };
+    if old.id != new.id {
+        return vec!["recreated while empty".to_owned()];
+    }
+
+    let describe = |name: &str| {
+        let is_redefined = new.schema().is_some_and(|schema| schema.column(name).is_some());
+        format!("{} {}", if is_redefined { "redefines" } else { "drops" }, shown_name(name))
+    };
+    new.dropped_since(old).into_iter().map(describe).collect()
 }
 
 /// The revisions or the versions that are deleted with a resource, given the catalog `before` that.

@@ -208,6 +208,7 @@ impl Checklist<'_> {
                     format!("updates `{map}`, is paused after {}", counted(job.tally.done, "row"))
                 }
                 JobTask::Backfill { .. } => format!("backfills `{map}`, is paused at its beginning"),
+                JobTask::Compact => format!("compacts `{map}`, is paused at its beginning"),
                 JobTask::Rebuild { .. } => format!("rebuilds windows of `{map}`, is paused at its beginning"),
                 _ => format!("scores `{map}`, is paused at its beginning"),
             };

@@ -309,6 +309,7 @@ fn task(task: JobTask, may_read: bool) -> Job {
             Job { rebuilds: entities, values: scope.entities(), ..of(JobKind::Rebuild) }
         }
         JobTask::Erase(_) => of(JobKind::Erasure),
+        JobTask::Compact => of(JobKind::Compaction),
         JobTask::Verify { .. } => of(JobKind::Verification),
         JobTask::Backfill { features, recompute } => Job { features, recompute, ..of(JobKind::Backfill) },
         JobTask::Backtest { binding, .. } => Job { binding, ..of(JobKind::Backtest) },

@@ -1,19 +1,22 @@
 //! The steps of an apply (the request that creates or changes definitions) that concern the stored rows of a
 //! map.
 //!
-//! Added rolling features need a *backfill*, the job that computes them for the existing rows. A change may
-//! also convert a state map, whose rows every write replaces, into an event map, whose rows the first write
-//! fixes, or the reverse.
+//! Added rolling features need a *backfill*, the job that computes them for the existing rows, and dropped
+//! columns a *compaction*, which frees their memory. A change may also convert a state map, whose rows every
+//! write replaces, into an event map, whose rows the first write fixes, or the reverse.
 
-use embergrid_api::resource::{Spec, map::MapSpec};
-use embergrid_catalog::{Catalog, ChangeSet};
-use embergrid_types::{Error, Result};
+use std::collections::BTreeSet;
 
-use super::trial;
+use embergrid_api::resource::{Applied, Spec, map::MapSpec};
+use embergrid_catalog::{Action, Catalog, ChangeSet, JobTask};
+use embergrid_core::partition::MapView;
+use embergrid_types::{Error, Result, counted};
+
+use super::{APPLY, trial};
 use crate::{access::Caller, query::size, service::Service};
 
 impl Service {
-    /// Makes the set start a backfill in every map to which it adds rolling features.
+    /// Makes the set start the jobs that the stored rows of its maps need.
     pub(super) fn request_backfills(&self, set: &mut ChangeSet) {
         let maps = set.definitions.iter().filter(|definition| definition.kind == MapSpec::KIND);
         // The 0 stands for the map's number of rows, which `prepare_backfills` fills in.
@@ -54,7 +57,7 @@ impl Service {
         Ok(())
     }
 
-    /// Tries the set's rolling features on stored rows, and counts the rows for its backfills. `after` is the
+    /// Tries the set's rolling features on stored rows, and counts the rows for its jobs. `after` is the
     /// catalog with the set.
     pub(super) async fn prepare_backfills(
         &self,
@@ -64,14 +67,82 @@ impl Service {
         after: &Catalog,
     ) -> Result<()> {
         for (name, rows) in &mut set.backfills {
-            let before = before.map(name).ok().map(|map| &**map);
             let map = after.map(name)?;
+            let before = before.map_by_id(map.id).map(|map| &**map);
+
+            // Dropping and redefining count as corrections of the stored rows, and need the same grants.
+            if before.is_some_and(|before| !map.dropped_since(before).is_empty()) {
+                caller.check(APPLY, Action::Update(name))?;
+            }
+
             let tried = trial::check(&self.grid, caller, before, after, map).await;
             tried.map_err(|error| error.within(format_args!("map `{name}`")))?;
-            if !map.features_added(before).is_empty() {
+            if !map.jobs_since(before).is_empty() {
                 *rows = size::size(&self.grid, map.id).await?;
             }
         }
         Ok(())
     }
+}
+
+/// Tells the user of a dry run which jobs the change of each map would start. The set must have its row
+/// counts.
+pub(super) fn describe_costs(set: &ChangeSet, before: &Catalog, after: &Catalog, report: &mut [Applied]) {
+    for applied in report.iter_mut().filter(|applied| applied.resource.kind == MapSpec::KIND) {
+        let name = &applied.resource.name;
+        let (Ok(map), Some(rows)) = (after.map(name), set.backfills.get(name)) else { continue };
+        let Some(old) = before.map_by_id(map.id) else { continue };
+
+        for task in map.jobs_since(Some(old)) {
+            let (job, effect) = match task {
+                JobTask::Compact => ("compaction", "subscribers and sinks get no events for that"),
+                _ => ("backfill", "subscribers and sinks get an update for each row that it changes"),
+            };
+            let rows = counted(*rows, "stored row");
+            applied.changes.push(format!("cost: a {job} rewrites {rows} while writes go on; {effect}"));
+        }
+    }
+}
+
+/// Warns of each binding that goes on reading a column which is redefined.
+pub(super) fn warn_of_skew(before: &Catalog, after: &Catalog, report: &mut [Applied]) -> Result<()> {
+    for applied in report.iter_mut().filter(|applied| applied.resource.kind == MapSpec::KIND) {
+        let map = after.map(&applied.resource.name)?;
+        let (Some(old), Some(schema)) = (before.map_by_id(map.id), map.schema()) else { continue };
+        let dropped = map.dropped_since(old);
+        if dropped.is_empty() {
+            continue;
+        }
+
+        let view = MapView::compile(after, map)?;
+        let redefined = |columns: &mut dyn Iterator<Item = usize>| {
+            let names = columns.map(|column| schema.columns()[column].name.as_str());
+            let names: BTreeSet<&str> = names.filter(|name| dropped.contains(name)).collect();
+            Vec::from_iter(names).join("`, `")
+        };
+
+        for binding in &view.bindings {
+            let names = redefined(&mut binding.input_columns());
+            if !names.is_empty() {
+                applied.changes.push(format!(
+                    "warning: the model of `{}` reads `{names}`, and was trained on the old definition. Its scores \
+                     are skewed (training-serving skew) until you retrain it on the new values, and new rows may \
+                     have null there until the backfill is done. To avoid both, add the new definition under \
+                     another name, and roll out a model that reads it",
+                    binding.name
+                ));
+            }
+        }
+        for decider in &view.deciders {
+            let names = redefined(&mut decider.inputs.iter().copied());
+            if !names.is_empty() {
+                applied.changes.push(format!(
+                    "warning: the rules of `{}` read `{names}`: check their thresholds against the new definition. \
+                     Until the backfill is done, new rows may get the `fallback`",
+                    decider.name
+                ));
+            }
+        }
+    }
+    Ok(())
 }

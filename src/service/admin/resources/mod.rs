@@ -6,9 +6,10 @@
 //! has seen. If another request has changed one of them meanwhile, the apply starts over.
 //!
 //! Before an apply changes a map, [`backfill`] works out what that means for the stored rows, and [`trial`]
-//! tries the new definitions on them.
+//! tries the new definitions on them. An empty map that cannot change in place is left to [`recreation`].
 
 mod backfill;
+pub(crate) mod recreation;
 pub(crate) mod trial;
 
 use std::sync::Arc;
@@ -27,7 +28,7 @@ use embergrid_control::random_token;
 use embergrid_core::binding::{
     admit, describe_reasons, lost_rollbacks, mixed_vectors, rollbacks_lost_by_deletion,
 };
-use embergrid_types::{AccessToken, Error, Result, shown_name};
+use embergrid_types::{AccessToken, Class, Error, MapId, Result, shown_name};
 use futures_util::FutureExt;
 
 use crate::{
@@ -42,14 +43,23 @@ const APPLY: &str = Apply::INFO.audit_name;
 /// has succeeded.
 const MAX_ATTEMPTS: usize = 16;
 
+/// The result of applying a set to a copy of the catalog.
+struct Preview {
+    report: Vec<Applied>,
+    after: Catalog,
+    /// The maps whose change is allowed only because they are empty.
+    to_freeze: Vec<MapId>,
+}
+
 impl Handle<Apply> for Service {
     async fn handle(&self, cx: &mut Context, request: Apply) -> Result<AllApplied> {
-        let Apply { documents, dry_run, create_only, force, target } = request;
+        let Apply { documents, dry_run, create_only, force, drop, target } = request;
         let caller = &cx.caller;
         let bytes = documents.iter().map(|document| document.text.len()).sum();
         // Each resource gets an audit record of its own.
         cx.act.discard();
-        let set = offload(bytes, move || ChangeSet::parse(&documents, target.as_ref())).await;
+        let set =
+            offload(bytes, move || ChangeSet::parse(&documents, target.as_ref())?.with_dropped(&drop)).await;
         let set = set.inspect_err(|error| caller.note_refusal(APPLY, None, error))?;
         let set = ChangeSet { create_only, force, by: caller.id(), ..set };
 
@@ -163,33 +173,16 @@ impl Service {
         let tokens = issue_tokens(&mut set)?;
         self.request_backfills(&mut set);
 
-        let catalog = before.clone();
-        let now = self.grid.time_of_day();
-        set.at = now;
-        let preview = offload(bytes, move || {
-            let after = admit(&catalog, &Command::Apply(set.clone()))?;
-            let mut report = set.report(&catalog, &after, now)?;
-            if set.force {
-                warn_of_lost_rollbacks(&catalog, &after, &mut report);
-                warn_of_alias_evictions(&catalog, &after, &mut report);
-                warn_of_mixed_vectors(&catalog, &after, &mut report);
-            }
-            for applied in report.iter_mut().filter(|applied| applied.resource.kind == BindingSpec::KIND) {
-                let binding = after.binding(&applied.resource.name)?;
-                if applied.outcome != Outcome::Unchanged {
-                    applied.changes.extend(describe_reasons(&after, binding)?);
-                }
-                applied.changes.extend(after.revision_log_warning(&catalog, binding.map));
-            }
-            Ok((report, after, set))
-        });
-        let (mut report, after, mut set) = preview.await?;
+        set.at = self.grid.time_of_day();
+        let Preview { mut report, after, to_freeze } =
+            self.preview_with_recreation(&mut set, &before, bytes).await?;
 
         self.check_footprint(&before, &after)?;
         self.check_conversions(&set, &before, &after).await?;
         for (act, applied) in acts.iter_mut().zip(&report) {
             act.may_take_effect = !dry_run && applied.outcome != Outcome::Unchanged;
             act.set_details(detail::applied(&after, applied));
+            act.add_details(detail::lost_values(&before, &after, applied));
             act.add_details(set.force.then(|| "forced".to_owned()));
         }
 
@@ -199,11 +192,12 @@ impl Service {
         set.expected = Some(set.resource_versions(&before)?);
         self.prepare_backfills(caller, &mut set, &before, &after).await?;
         if dry_run {
+            backfill::describe_costs(&set, &before, &after, &mut report);
             warn_of_approval(&before, &after, &mut report);
             return Ok(Some(report));
         }
 
-        let outcomes = match self.grid.change_resources(Command::Apply(set)).await? {
+        let outcomes = match self.commit(set, &to_freeze).await? {
             Response::Applied(outcomes) => outcomes,
             Response::Outdated => return Ok(None),
             _ => return Err(Error::internal("unexpected kind of reply to an apply")),
@@ -217,6 +211,50 @@ impl Service {
 
         self.await_applied_connectors(&mut report).await;
         Ok(Some(report))
+    }
+
+    /// Previews a set. If that meets a conflict, and the set has empty maps, it is previewed again with the
+    /// permission to change anything in those, which it then keeps.
+    async fn preview_with_recreation(
+        &self,
+        set: &mut ChangeSet,
+        before: &Arc<Catalog>,
+        bytes: usize,
+    ) -> Result<Preview> {
+        let conflict = match preview(set, before, before, bytes).await {
+            Err(error) if error.class == Class::Conflict => error,
+            previewed => return previewed,
+        };
+
+        // Rows are counted only now, so that other changes need no answer from the partitions.
+        let token = fastrand::u64(..);
+        let Ok(Some(frozen)) = self.with_empty_maps_frozen(set, before, token).await else {
+            return Err(conflict);
+        };
+        set.freeze = Some(token);
+        let previewed = preview(set, before, &frozen, bytes).await?;
+
+        // A map cannot stay frozen until somebody approves.
+        if before.needs_approval(&previewed.after) {
+            return Err(conflict);
+        }
+        Ok(previewed)
+    }
+
+    /// Proposes a set. The maps that it takes for empty are frozen first, and it is outdated if one of them
+    /// has received a row since the preview.
+    async fn commit(&self, set: ChangeSet, to_freeze: &[MapId]) -> Result<Response> {
+        let Some(token) = set.freeze else { return self.grid.change_resources(Command::Apply(set)).await };
+
+        let response = match self.freeze(to_freeze, token).await {
+            Ok(true) => self.grid.change_resources(Command::Apply(set)).await,
+            Ok(false) => Ok(Response::Outdated),
+            Err(error) => Err(error),
+        };
+        if !matches!(response, Ok(Response::Applied(_))) {
+            self.unfreeze(to_freeze, token).await;
+        }
+        response
     }
 
     /// Like [`observe`](Self::observe), with the status of a connector on all nodes.
@@ -269,6 +307,52 @@ impl Service {
         self.observe_connectors(caller, &catalog, &mut resources).boxed().await?;
         Ok(Resources { resources })
     }
+}
+
+/// Applies a set to a copy of `base`, and reports how the result differs from `before`. The two catalogs are
+/// the same, except that `base` may have frozen maps. `bytes` is the size of the set's documents.
+async fn preview(
+    set: &ChangeSet,
+    before: &Arc<Catalog>,
+    base: &Arc<Catalog>,
+    bytes: usize,
+) -> Result<Preview> {
+    let set = set.clone();
+    let before = before.clone();
+    let base = base.clone();
+    let preview = offload(bytes, move || {
+        let after = admit(&base, &Command::Apply(set.clone()))?;
+
+        // The report describes the set as it will be applied: after the maps that it takes for empty are
+        // frozen.
+        let mut to_freeze = Vec::new();
+        let mut frozen = before.clone();
+        if let Some(token) = set.freeze {
+            to_freeze = recreation::to_freeze(&base, &after, token);
+            for &map in &to_freeze {
+                Arc::make_mut(&mut frozen).apply(&Command::Freeze { map, token })?;
+            }
+        }
+
+        let mut report = set.report(&frozen, &after, set.at)?;
+        if set.force {
+            warn_of_lost_rollbacks(&before, &after, &mut report);
+            warn_of_alias_evictions(&before, &after, &mut report);
+            warn_of_mixed_vectors(&before, &after, &mut report);
+        }
+        backfill::warn_of_skew(&before, &after, &mut report)?;
+
+        for applied in report.iter_mut().filter(|applied| applied.resource.kind == BindingSpec::KIND) {
+            let binding = after.binding(&applied.resource.name)?;
+            if applied.outcome != Outcome::Unchanged {
+                applied.changes.extend(describe_reasons(&after, binding)?);
+            }
+            applied.changes.extend(after.revision_log_warning(&before, binding.map));
+        }
+
+        Ok(Preview { report, after, to_freeze })
+    });
+    preview.await
 }
 
 /// Tells the user of a dry run that the apply would wait for a second approver.

@@ -7,7 +7,6 @@ use embergrid_base::{
     load::assign_ranks,
     row::{Builder, Patcher, Scalar, Schema},
 };
-use embergrid_catalog::MapKind;
 use embergrid_core::partition::{Op, Outcome, PutMode};
 use embergrid_types::{BatchRank, Error, Key, KeyRef, Timestamp};
 
@@ -53,10 +52,10 @@ impl Work for Shop {
         let now_us = desk.span_us.0;
         let map = grid::map_id(view, purchases::MAP);
         // Its rows have the first schema, whatever is added.
-        let MapKind::Feature { schemas } = &view.maps[&map].map.kind else { return None };
-        let put = |purchase: &Purchase, mode| put(purchase.pack(&schemas[0], now_us), mode);
+        let schema = &grid::first_schema(view.maps[&map].map.schema()?);
+        let put = |purchase: &Purchase, mode| put(purchase.pack(schema, now_us), mode);
         if self.batch.is_empty() && desk.dice.percent(8) {
-            self.batch = batch(desk, &schemas[0]);
+            self.batch = batch(desk, schema);
         }
         if let Some((key, purchase, ranks)) = self.batch.pop() {
             self.ranks = ranks;
@@ -64,7 +63,7 @@ impl Work for Shop {
         }
         let (key, op) = match desk.dice.below(20) {
             0..3 => return Some(write_customer(desk)),
-            3..7 => self.label(desk, &schemas[0])?,
+            3..7 => self.label(desk, schema)?,
             7..9 => self.repeat(desk).map(|(key, purchase)| (key, put(&purchase, PutMode::Always)))?,
             9 => {
                 let (key, purchase) = purchase(desk);
@@ -139,7 +138,7 @@ impl Shop {
 }
 
 /// Three purchases in the order of their times, with their turns.
-fn batch(desk: &mut Desk<'_>, schema: &Schema) -> Vec<(Key, Purchase, Vec<BatchRank>)> {
+fn batch(desk: &mut Desk<'_>, schema: &Arc<Schema>) -> Vec<(Key, Purchase, Vec<BatchRank>)> {
     let mut rows: [_; 3] = std::array::from_fn(|_| purchase(desk));
     let id = desk.oracles.key_rotation.key(IDS, 1) as u64;
     let mut time = rows[0].1.time;

@@ -1,7 +1,6 @@
 //! Payment terminals: bursts of events of one card, at times that are equal, late, too late or in the future;
 //! repeats, amendments that must conflict, and removals; dry runs and reads of features.
 
-use embergrid_catalog::MapKind;
 use embergrid_core::partition::{Op, Outcome, PutMode, Ttl};
 use embergrid_types::{Error, Key, KeyRef, Timestamp};
 
@@ -62,12 +61,12 @@ impl Work for Terminal {
 
         let map = grid::map_id(view, payments::MAP);
         // It never hears of the features that are added.
-        let MapKind::Feature { schemas } = &view.maps[&map].map.kind else { return None };
+        let schema = &grid::first_schema(view.maps[&map].map.schema()?);
         // After an expiry, most added features of the partition are missing. The other partitions show their
         // values.
         let ttl = (dice.percent(40) && oracles.partition_of(&key).0.is_multiple_of(2))
             .then(|| Ttl { ms: dice.between(1, 500) });
-        let put = |mode| Op::Put { value: payment.pack(&schemas[0]).into(), mode, want_old: false, ttl };
+        let put = |mode| Op::Put { value: payment.pack(schema).into(), mode, want_old: false, ttl };
         let op = match dice.below(20) {
             0 | 1 => Op::Remove { expected: None, want_old: false },
             2 => Op::SetTtl { ttl },

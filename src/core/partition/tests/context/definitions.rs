@@ -343,12 +343,12 @@ fn lookups_form_no_cycle() {
 }
 
 #[test]
-fn definitions_do_not_change() {
+fn definitions_do_not_change_without_consent() {
     for (from, to, expected) in [
-        ("of = 'tip'", "of = 'amount'", "the rolling feature `tips` has another definition"),
+        ("of = 'tip'", "of = 'amount'", "the column `tips` has another definition"),
         ("entity = 'shop id'", "entity = 'note'", "the column `tips` has another definition"),
-        ("hour from at", "minute from at", "the computed column `hour` has another expression"),
-        ("key = 'user_id'", "key = 'user_id + 1'", "lookup `user`: its `map` and its `key` cannot change"),
+        ("hour from at", "minute from at", "the column `hour` has another definition"),
+        ("key = 'user_id'", "key = 'user_id + 1'", "the columns `user`, `user_age` have other definitions"),
     ] {
         assert_refused(&defined(), &edited(from, to), expected);
     }
@@ -357,7 +357,7 @@ fn definitions_do_not_change() {
     let fewer = edited("['age']", "[]").replace(" * user_age", "").replace("'radius'", "'other'");
     assert_refused(&defined(), &fewer, "`columns` lacks `age`");
     let unlabelled = edited(FRAUDS, "").replacen(", label = true", "", 1);
-    assert_refused(&defined(), &unlabelled, "the column `fraud` is a label, which cannot change");
+    assert_refused(&defined(), &unlabelled, "the column `fraud` is a label, and the file lacks that label");
 }
 
 #[test]
@@ -507,5 +507,10 @@ fn a_label_that_a_window_reads_is_no_input_of_a_model() {
 fn a_late_score_does_not_refuse_an_event_of_a_section() {
     let text = edited(", features = [{ name = 'n', agg = 'count', over = '1h' }]", "") + &binding("amount");
     apply(&mut empty(), &text).unwrap();
-    assert_refused(&empty(), &text.replace("on_deadline = ", "# "), "even if its score is late");
+    apply(&mut empty(), &text.replace("on_deadline = ", "# ")).unwrap();
+    assert_refused(
+        &empty(),
+        &text.replace("on_deadline = ", "on_deadline = 'reject' # "),
+        "even if its score is late",
+    );
 }

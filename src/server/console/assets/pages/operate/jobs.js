@@ -37,6 +37,7 @@ export function Jobs() {
 const WORK = {
   score: ({ binding }) => `score by ${binding}`,
   backtest: ({ binding }) => `backtest of ${binding}`,
+  compaction: () => "free the memory of dropped columns",
   backfill: ({ recompute }) => (recompute ? "recompute the windows" : "backfill"),
   update: ({ update, processor }) => (processor ? `run ${processor}` : html`update <code>${update}</code>`),
   rebuild: ({ rebuilds }) => `rebuild the windows by ${rebuilds.join(", ")}`,
