@@ -19,6 +19,7 @@ pub(crate) struct Arguments {
     context: bool,
     /// An operator erases the entities that the clients write.
     erasures: bool,
+    alterations: bool,
     /// Models change by rollouts.
     rollouts: bool,
     /// Clients call a processor, and jobs update rows.
@@ -103,6 +104,7 @@ impl Arguments {
                 "--rolling" => read.rolling = true,
                 "--context" => read.context = true,
                 "--erasures" => read.erasures = true,
+                "--alterations" => read.alterations = true,
                 "--rollouts" => read.rollouts = true,
                 "--processors" => read.processors = true,
                 "--connectors" => read.connectors = true,
@@ -133,13 +135,14 @@ impl Arguments {
 
     /// What a seed of the cluster is to show.
     pub(crate) fn plan(&self) -> Plan {
-        let workloads = [self.rolling, self.context, self.erasures, self.connectors, self.upstream]
-            .into_iter()
-            .filter(|is_on| *is_on)
-            .count();
+        let workloads =
+            [self.rolling, self.context, self.erasures, self.alterations, self.connectors, self.upstream]
+                .into_iter()
+                .filter(|is_on| *is_on)
+                .count();
         assert!(
             workloads <= 1,
-            "--rolling, --context, --erasures, --connectors and --upstream are workloads: choose one"
+            "--rolling, --context, --erasures, --alterations, --connectors and --upstream are workloads: choose one"
         );
         let plan = if self.short {
             Plan::short()
@@ -155,6 +158,7 @@ impl Arguments {
             rolling: self.rolling,
             context: self.context,
             erasures: self.erasures,
+            alterations: self.alterations,
             rollouts: self.rollouts,
             processors: self.processors,
             connectors: self.connectors || self.upstream,

@@ -87,6 +87,10 @@ pub(crate) const BACKUPS: [(&str, u64); 4] =
 /// The same with erasures.
 pub(crate) const ERASURES: [(&str, u64); 2] = [("erased_addresses", 500), ("erased_copies", 500)];
 
+/// The same with changes of a map's definition.
+pub(crate) const ALTERATIONS: [(&str, u64); 4] =
+    [("alterations", 500), ("outdated_writes", 2_000), ("compacted_rows", 20_000), ("redefined_rows", 5_000)];
+
 /// The same in a map with context.
 const CONTEXT: [(&str, u64); 21] = [
     ("promotions", 250),
@@ -207,6 +211,7 @@ pub(crate) fn reached(plan: &Plan, seen: &Seen, seeds: u64) -> Vec<Floor> {
         _ if plan.rollouts => &ROLLOUTS[..],
         _ if plan.upstream => &UPSTREAM[..],
         _ if plan.erasures => &ERASURES[..],
+        _ if plan.alterations => &ALTERATIONS[..],
         _ if plan.processors => &PROCESSORS[..],
         (true, _) if plan.connectors => &CONNECTORS[1..],
         (false, _) if plan.connectors => &CONNECTORS[..CONNECTORS.len() - 1],

@@ -20,6 +20,7 @@
 //! - `--keyed` gives the writes of any workload idempotency keys in place of sessions;
 //! - `--erasures` has an operator who erases the cards and devices of the clients, and recomputes windows
 //!   meanwhile;
+//! - `--alterations` has an operator who relaxes, drops and redefines the columns of the map that clients write;
 //! - `--context` has clients that write events and labels to a map with windows of other entities and a
 //!   lookup;
 //! - `--connectors` has a source that writes a scored map, and two sinks that follow it;
@@ -63,6 +64,7 @@ mod purchases;
 mod readings;
 mod seeds;
 mod shrink;
+mod tickets;
 mod visits;
 
 use std::process::ExitCode;

@@ -7,7 +7,7 @@ use super::{
 };
 
 /// The flags of each mode, and its weight in a run over all modes.
-const MODES: [(&str, u64); 26] = [
+const MODES: [(&str, u64); 28] = [
     ("", 10),
     ("--rolling", 5),
     ("--durable", 30),
@@ -34,6 +34,8 @@ const MODES: [(&str, u64); 26] = [
     ("--backups --context --durable", 3),
     ("--backups --processors", 2),
     ("--backups --connectors", 2),
+    ("--alterations", 3),
+    ("--alterations --durable", 2),
 ];
 
 /// The seeds of each mode whose traces are printed. The seed modulo 8 selects the faults of disks.

@@ -44,6 +44,13 @@ pub(crate) struct Seen {
     pub(crate) upgrades: u64,
     pub(crate) erased_addresses: u64,
     pub(crate) erased_copies: u64,
+    /// Changes of a map's definition that were proposed.
+    pub(crate) alterations: u64,
+    /// Rows that were packed before a column was dropped or widened, and stored after it.
+    pub(crate) outdated_writes: u64,
+    pub(crate) compacted_rows: u64,
+    /// Decided rows to which a backfill has given the new value of a feature that their rule reads.
+    pub(crate) redefined_rows: u64,
     /// Backups that were completed and restored.
     pub(crate) backups: u64,
     /// Those during which a node or a link failed or a replica moved, and those with an unfinished job.
@@ -233,7 +240,7 @@ impl Seen {
     }
 
     /// All counts by name, without the trace.
-    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 133] {
+    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 137] {
         [
             ("steps", &mut self.steps),
             ("operations", &mut self.operations),
@@ -263,6 +270,10 @@ impl Seen {
             ("upgrades", &mut self.upgrades),
             ("erased_addresses", &mut self.erased_addresses),
             ("erased_copies", &mut self.erased_copies),
+            ("alterations", &mut self.alterations),
+            ("outdated_writes", &mut self.outdated_writes),
+            ("compacted_rows", &mut self.compacted_rows),
+            ("redefined_rows", &mut self.redefined_rows),
             ("backups", &mut self.backups),
             ("disturbed_backups", &mut self.disturbed_backups),
             ("backups_amid_jobs", &mut self.backups_amid_jobs),

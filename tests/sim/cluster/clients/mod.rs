@@ -7,6 +7,7 @@ mod members;
 mod meters;
 mod registers;
 mod scored;
+mod sellers;
 mod shops;
 mod tallies;
 mod terminals;
@@ -125,6 +126,11 @@ pub(crate) fn shops() -> Vec<Client> {
 /// The clients of a run with erasures.
 pub(crate) fn visitors() -> Vec<Client> {
     clients((0..7).map(|_| Box::new(visitors::Visitor::default()) as _).collect())
+}
+
+/// The clients of a run with changes of a map's definition.
+pub(crate) fn sellers() -> Vec<Client> {
+    clients((0..5).map(|_| Box::new(sellers::Seller::default()) as _).collect())
 }
 
 /// The clients of a run with connectors.

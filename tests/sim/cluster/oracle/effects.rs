@@ -118,6 +118,7 @@ pub(super) fn spontaneous(of: &Timeline, entry: &Entry) -> Verdict {
             || of.is_backfill(change)
             || super::scores::is_of_job(of, change)
             || super::erasures::is_of_job(&of.view, change)
+            || super::alterations::is_of_job(&of.view, change)
     };
     let expected = match &entry.changes[..] {
         changes @ [_, ..] if changes.iter().all(is_upkeep) => true,

@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use embergrid_base::row::with_scores;
+use embergrid_catalog::Map;
 use embergrid_core::{
     feed::{Event, EventKind, Message, Start},
     partition::Change,
@@ -102,12 +104,17 @@ impl Follower {
             Message::SnapshotEnd { at } => {
                 self.place = Place::At(*at);
                 let timeline = timeline(history, *at)?;
+                let id = grid::map_id(&timeline.view, about.map);
                 let committed = timeline.rows_at(at.seq);
-                let committed = committed.iter().filter(|((map, _), row)| {
-                    *map == grid::map_id(&timeline.view, about.map) && about.is_about(timeline, row)
-                });
+                let committed =
+                    committed.iter().filter(|((map, _), row)| *map == id && about.is_about(timeline, row));
                 let committed: Rows = committed.map(|((_, key), row)| (key.clone(), seen(row))).collect();
-                ensure(self.rows == committed, || {
+
+                // A compaction is no event, so the subscriber may have a row in an earlier layout.
+                let map = &timeline.view.maps[&id].map;
+                let is_same =
+                    self.rows == committed || repacked(map, &self.rows) == repacked(map, &committed);
+                ensure(is_same, || {
                     format!("the snapshot at {at} is {:?}, committed is {committed:?}", self.rows)
                 })
             }
@@ -161,6 +168,17 @@ fn timeline(history: &History, at: Position) -> Result<&Timeline, String> {
 
 fn seen(row: &Record) -> (RowVersion, Vec<u8>) {
     (row.row_version(), row.value().to_vec())
+}
+
+/// The rows under the present schema of their map.
+fn repacked(map: &Map, rows: &Rows) -> Rows {
+    let mut rows = rows.clone();
+    if let Some(schema) = map.schema() {
+        for (_, value) in rows.values_mut() {
+            *value = with_scores(schema, value, &[]).unwrap();
+        }
+    }
+    rows
 }
 
 type Telling = (EventKind, Vec<u8>, RowVersion, Option<Position>);

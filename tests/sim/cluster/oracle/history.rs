@@ -10,7 +10,7 @@ use embergrid_core::{
 use embergrid_types::{CatalogVersion, Epoch, Generation, MapId, Position, RequestId, Seq, SessionId};
 
 use super::{
-    Verdict, chain, cutover, decisions, effects, ensure, latest, once, processors, reasons,
+    Verdict, alterations, chain, cutover, decisions, effects, ensure, latest, once, processors, reasons,
     recoveries::OfferedLog, rolling, scores, sources, stored_events, upstream,
 };
 use crate::{orders, payments, purchases, readings};
@@ -53,6 +53,7 @@ pub(crate) struct Timeline {
     pub(crate) sources: sources::Ledger,
     pub(crate) orders: upstream::Ledger,
     pub(crate) updates: processors::Ledger,
+    pub(crate) tickets: alterations::Ledger,
 }
 
 impl History {
@@ -207,6 +208,7 @@ impl Timeline {
         }
         ensure(entry.view == self.view.version, || format!("not at {}: {entry:?}", self.view.version))?;
         self.ledger.append(&self.view, entry, request)?;
+        self.tickets.append(&self.view, entry, request)?;
         self.sources.append(&self.view, entry)?;
         self.orders.append(&self.view, entry)?;
         self.updates.append(&self.view, &self.rows, entry)?;

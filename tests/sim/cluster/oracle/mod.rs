@@ -2,6 +2,7 @@
 //! clients, and nothing of how it is done.
 
 pub(crate) mod acknowledged;
+pub(crate) mod alterations;
 mod backups;
 pub(crate) mod balance;
 mod chain;

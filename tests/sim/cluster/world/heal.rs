@@ -137,7 +137,7 @@ impl World {
         if self.is_rebuilding() {
             return Some("the rebuild does not end".into());
         }
-        if let Some(job) = self.jobs_on_visits().first() {
+        if let Some(job) = self.jobs_on_visits().first().or(self.jobs_on_tickets().first()) {
             return Some(format!("a job does not end: {job:?}"));
         }
         if self.lacks_replay() || self.lacks_copies() {
@@ -232,6 +232,7 @@ impl World {
             said.map_err(|broken| format!("partition {partition}: {broken}"))?;
         }
         self.check_erased()?;
+        self.check_tickets()?;
         self.oracles.check_order()?;
         self.check_rows()?;
         self.check_connectors()?;
@@ -280,6 +281,7 @@ impl World {
                 self.seen.chained_rows += timeline.chained_rows;
                 self.seen.canary_rows += timeline.canary_rows;
                 self.seen.add(&timeline.ledger.seen);
+                self.seen.add(&timeline.tickets.seen);
             }
         }
         self.seen.mostly_by_link = u64::from(self.seen.entries_by_link > self.seen.entries_by_frame);

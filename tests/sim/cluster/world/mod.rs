@@ -1,5 +1,6 @@
 //! The scheduler: what happens, when, to whom.
 
+mod alterations;
 mod backfills;
 mod backups;
 mod bad_link;
@@ -86,6 +87,8 @@ pub(crate) struct Plan {
     pub(crate) context: bool,
     /// An operator erases the entities that the clients write.
     pub(crate) erasures: bool,
+    /// An operator changes the definition of the map that the clients write.
+    pub(crate) alterations: bool,
     /// A source writes a scored map, and two sinks follow it.
     pub(crate) connectors: bool,
     /// With `connectors`: the source reads a table whose rows keep changing, into a map of events.
@@ -123,6 +126,7 @@ impl Plan {
             rolling: false,
             context: false,
             erasures: false,
+            alterations: false,
             connectors: false,
             upstream: false,
             processors: false,
@@ -167,6 +171,9 @@ impl Plan {
         }
         if self.erasures {
             text += " --erasures";
+        }
+        if self.alterations {
+            text += " --alterations";
         }
         if self.upstream {
             text += " --upstream";
@@ -307,6 +314,7 @@ impl World {
             birth.extend(grid::ROLLED_OUT.map(grid::deploy));
         }
         birth.extend(plan.erasures.then(crate::visits::birth));
+        birth.extend(plan.alterations.then(crate::tickets::birth).into_iter().flatten());
         birth.extend(plan.processors.then(processors::deploy));
         birth.extend(plan.processors.then(crate::chain::birth).into_iter().flatten());
         let (clients, subscribers) = if plan.upstream {
@@ -317,6 +325,8 @@ impl World {
             (users::invokers(), vec![Subscriber::new(LENIENT, PARTITIONS)])
         } else if plan.erasures {
             (users::visitors(), Vec::new())
+        } else if plan.alterations {
+            (users::sellers(), vec![Subscriber::new(TICKETS, PARTITIONS)])
         } else if plan.context {
             (users::shops(), vec![Subscriber::new(PURCHASES, PARTITIONS)])
         } else if plan.rolling {
@@ -439,6 +449,9 @@ impl World {
         }
         if self.plan.erasures {
             self.after(600_000, Event::Erase);
+        }
+        if self.plan.alterations {
+            self.after(600_000, Event::Alter);
         }
         if self.plan.backups {
             self.after(500_000, Event::Backup);
@@ -574,6 +587,7 @@ impl World {
             }
             Event::Rollout => return self.roll_out(),
             Event::Erase => return self.run_erasures(),
+            Event::Alter => return self.run_alterations(),
             Event::Backup => return self.run_backups(),
             Event::Update => return self.run_updates(),
             Event::Backfill(partition) => {
@@ -635,5 +649,7 @@ const COUNTERS: About = About { map: grid::COUNTERS, condition: None, above: Non
 const PAYMENTS: About = About { map: payments::MAP, condition: None, above: None };
 /// All rows of the map with context.
 const PURCHASES: About = About { map: purchases::MAP, condition: None, above: None };
+/// All rows of the map whose definition changes.
+const TICKETS: About = About { map: crate::tickets::MAP, condition: None, above: None };
 /// All rows of a plain map.
 const PLAIN: About = About { map: grid::PLAIN, condition: None, above: None };
