@@ -144,6 +144,8 @@ class Binding:
     def compare(self, *, since: str | Seconds | None = None) -> Comparison:
         """Compares the candidate with the stable revision on live writes.
 
+        If the candidate's `[rollout]` names a `label`, `quality` judges both on the rows whose labels have arrived.
+
         Args:
             since: Only the writes of this last period: `"1h"`, seconds or a `timedelta`.
 
@@ -174,14 +176,15 @@ class Binding:
             file: Instead, the path of a binding file, or a spec.
             baseline: Compares with what was `served`, or with the `stable` revision, run on the rows again.
             where: A SQL condition that selects the rows.
-            label: A SQL condition that is true for the positive class, and null for a row without a label.
+            label: A SQL expression that is null for a row without a label. A condition is true for the positive
+                class. Any other value is the number that a regressor should predict, or the class of a classifier.
             parameters: The values of the placeholders `:name` in `where` and `label`, as for `Grid.sql`.
-            score: The score column that the label judges, if the binding has several.
-            threshold: A score of at least this value predicts the positive class; 0.5 by default.
+            score: The score column that the label judges, if the binding has several that it could judge.
+            threshold: If the label is a condition, a score of at least this value predicts it; 0.5 by default.
             sum: A numeric column, such as an amount, that is summed for each pair of outcomes.
 
         Raises:
-            InvalidError: No row is left to compare, or the label is null in every row.
+            InvalidError: No row is left to compare, or the label is null in every row or cannot judge the scores.
         """
         return complete(
             self._binding.backtest(

@@ -1,7 +1,7 @@
 """The comparison of two revisions of a binding, as frames."""
 
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, Literal
 
 import pandas as pd
 
@@ -10,16 +10,27 @@ SIDES = ["baseline", "candidate"]
 
 @dataclass(frozen=True, eq=False)
 class Quality:
-    """Both sides as binary classifiers. An undefined figure is NaN, and `Comparison.warnings` says why."""
+    """Both sides against a label. An undefined figure is NaN, and `Comparison.warnings` says why.
 
+    The metrics equal those of `sklearn.metrics`, and depend on the task:
+
+    - `binary`: `roc_auc`, `average_precision`, `precision`, `recall` and `brier`.
+    - `regression`: `mae`, `rmse` and `bias` (the mean of prediction minus label), in the unit of the label.
+    - `multiclass`: `accuracy` and, if the binding stores the probabilities of all classes, `log_loss`.
+
+    Only `binary` has `positives`, `threshold`, `outcomes` and `calibration`.
+    """
+
+    #: `binary` if a backtest's label is a condition. Otherwise it follows from the model.
+    task: Literal["binary", "regression", "multiclass"]
     #: The rows with a label, and those of them that are positive.
     labelled: int
-    positives: int
-    #: The rows whose label is null, which the figures leave out.
-    unlabelled: int
-    #: The score column of `metrics` and `calibration`, and its threshold for precision and recall.
+    positives: int | None
+    #: The rows whose label is null, NaN or infinite, which the figures leave out. None on live writes.
+    unlabelled: int | None
+    #: The score column of `metrics` and `calibration`, if it is one, and its threshold for precision and recall.
     score: str | None
-    threshold: float
+    threshold: float | None
     #: The labelled rows behind those two: all of them, or a hash sample.
     sampled: int
     #: By `metric`: `baseline`, `candidate`, their `difference`, and its 95 % interval from `low` to `high`.
@@ -61,7 +72,7 @@ class Comparison:
     changed_rows: pd.DataFrame
     #: The hits under `baseline` and `candidate` for each decision `column` and `rule`.
     rules: pd.DataFrame
-    #: None without a label.
+    #: None without a label: that of the backtest, or on live writes that of the candidate's `[rollout]`.
     quality: Quality | None
     #: Limits of these figures, one sentence each.
     warnings: list[str]

@@ -168,7 +168,8 @@ def test_a_score_that_equals_the_threshold_is_positive(tested):
 def test_bad_requests_are_refused(tested):
     for options, message in [
         ({"label": "fraud", "where": "fraud is null"}, "null in every row"),
-        ({"label": "old"}, "not a condition"),
+        ({"label": "card"}, "predicts a number, but the label is str"),
+        ({"label": "old", "threshold": 0.5}, "needs a label that is a condition"),
         ({"label": "1 / (id - 3) > 0"}, "the label of row"),
         ({"label": "fraud", "score": "old"}, "no numeric score `old`"),
         ({"label": "fraud", "threshold": np.nan}, "threshold is NaN"),

@@ -72,6 +72,8 @@ pub use binding::{
     rollout::{
         Candidate, RolloutChange, RolloutCommand,
         guard::{GuardCounts, GuardVerdict},
+        jackknife,
+        losses::{Losses, PairedLosses},
         outcome::OutcomeCounts,
     },
     shares::{Frequency, ShareCounts},

@@ -101,6 +101,37 @@ def test_an_alias_that_fills_a_vector_column_moves_only_when_the_user_insists(em
     assert empty.http("models/withdrawals")["spec"]["aliases"] == {"live": 2}
 
 
+def test_a_candidate_is_judged_by_labels_on_live_writes_and_in_a_backtest(empty, open_console):
+    empty.run("model", "deploy", "withdrawals", "models/withdrawals/1")
+    empty.apply("""
+        [map.cash]
+        key = { name = "id", type = "i64" }
+        columns = [
+          { name = "cents", type = "i64" },
+          { name = "share_of_balance", type = "f64" },
+          { name = "class", type = "str", nullable = true, label = true },
+        ]
+        scores = [{ name = "classes", type = "vector<f32,2>" }]
+        [binding.cash]
+        map = "cash"
+        model = "withdrawals@1"
+        outputs = { classes = "probabilities" }
+        deadline_ms = 60000
+        rollout = { label = "class" }""")
+    [classes] = [output["classes"] for output in empty.http("models/withdrawals")["status"]["versions"][0]["outputs"] if output["classes"]]
+    empty.run("binding", "shadow", "cash", "--model", "withdrawals@1")
+    empty.http("maps/cash/rows", [{"id": n, "cents": 100 * n, "share_of_balance": 0.01, "class": classes[n % 4 == 0]} for n in range(40)])
+
+    console = open_console(empty.nodes[0].address)
+    console.go("bindings/cash")
+    console.shows("Quality of the scores on 40 labelled rows")
+    console.main.get_by_role("button", name="Run backtest").click()
+    accuracies = console.row("Quality of the scores", "Accuracy")
+    expect(accuracies).to_have_text([re.compile(r"0\.75\s*0\.75")] * 2)
+    expect(console.row("Quality of the scores", "Log loss")).to_have_count(2)
+    console.check_accessibility()
+
+
 def test_a_connector_is_paused_and_resumed_and_the_audit_log_has_both_nodes(grid, console, open_console):
     other = open_console(grid.nodes[2].address, grid.token)
     for tab, label, state in [(console, "Pause", "paused"), (other, "Resume", "running")]:

@@ -99,7 +99,8 @@ pub struct Rollback {
 
 /// The candidate compared with the stable revision on live writes.
 ///
-/// A binding without a candidate is a `conflict`. A node that does not answer becomes a warning.
+/// The report has a `quality` if the candidate's `[rollout]` names a `label`. A binding without a candidate
+/// is a `conflict`. A node that does not answer becomes a warning.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Compare {
@@ -130,14 +131,15 @@ pub struct Backtest {
     /// A SQL condition that selects the rows; all rows by default.
     #[serde(rename = "where")]
     pub condition: Option<String>,
-    /// A SQL condition that is true for the positive class, and null for a row without a label.
+    /// A SQL expression that is null for a row without a label. A condition is true for the positive class.
+    /// Any other value is the number that a regressor should predict, or the class of a classifier.
     pub label: Option<String>,
     /// The values of the placeholders `:name` in `where` and `label`.
     #[serde(default, skip_serializing_if = "Parameters::is_empty")]
     pub parameters: Parameters,
-    /// The score column that `label` judges, if the binding has several.
+    /// The score column that `label` judges, if the binding has several that it could judge.
     pub score: Option<String>,
-    /// A score of at least this value predicts the positive class; 0.5 by default.
+    /// If the label is a condition, a score of at least this value predicts that it is true; 0.5 by default.
     #[serde(serialize_with = "keep_non_finite")]
     pub threshold: Option<f64>,
     /// A numeric column, such as an amount, that is summed for each pair of outcomes.

@@ -152,33 +152,49 @@ pub struct RuleHits {
     pub candidate: u64,
 }
 
-/// The quality of both sides as binary classifiers.
+/// The kind of prediction that a label judges.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Task {
+    /// Whether a condition is true.
+    Binary,
+    /// A number.
+    Regression,
+    /// One of the model's classes.
+    Multiclass,
+}
+
+/// The quality of both sides against a label.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Quality {
+    /// The kind of prediction, which determines the metrics.
+    pub task: Task,
     /// The rows with a label.
     pub labelled: u64,
-    /// Of those, the rows of the positive class.
-    pub positives: u64,
-    /// The rows whose label is null, which these figures leave out.
-    pub unlabelled: u64,
-    /// The score column of `metrics` and `calibration`; null if the binding has no numeric score.
+    /// Of those, the rows of the positive class; null unless the task is `binary`.
+    pub positives: Option<u64>,
+    /// The rows whose label is null, NaN or infinite, which these figures leave out. It is null on live
+    /// writes, where a row counts when its label arrives.
+    pub unlabelled: Option<u64>,
+    /// The score column of `metrics` and `calibration`; null if they rest on several, or on none.
     pub score: Option<String>,
-    /// The threshold of precision and recall.
-    pub threshold: f64,
+    /// The threshold of precision and recall; null unless the task is `binary`.
+    pub threshold: Option<f64>,
     /// The labelled rows behind `metrics` and `calibration`: all of them, or a hash sample.
     pub sampled: u64,
     /// The figures of the score.
     pub metrics: Vec<QualityMetric>,
-    /// The figures of each outcome.
+    /// The figures of each outcome, if the task is `binary`.
     pub outcomes: Vec<OutcomeQuality>,
-    /// Ten bins for each side whose scores are probabilities.
+    /// Ten bins for each side whose scores are probabilities, if the task is `binary`.
     pub calibration: Vec<CalibrationBin>,
 }
 
 /// One figure of both sides; null where it is undefined.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct QualityMetric {
-    /// `roc_auc`, `average_precision`, `precision`, `recall` or `brier`.
+    /// For `binary`: `roc_auc`, `average_precision`, `precision`, `recall` or `brier`. For `regression`:
+    /// `mae`, `rmse` or `bias`. For `multiclass`: `accuracy` or `log_loss`.
     pub metric: String,
     /// The baseline's figure.
     pub baseline: Option<f64>,

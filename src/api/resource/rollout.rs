@@ -3,8 +3,8 @@
 //! A binding scores the rows of a map with a model, and each of its definitions is a *revision*. A
 //! *candidate* revision is tried beside the *stable* one: as a *shadow* it serves no row, and as a *canary* a
 //! percentage of the entities. A guarded rollout raises that percentage in steps, and rolls back if a
-//! *guard*, a limit on a share of rows, is exceeded. This file has the spec, its validated number types, and
-//! the requests; it runs no rollout.
+//! *guard*, a limit on a share of rows or on a metric, is exceeded. This file has the spec, its validated
+//! number types, and the requests; it runs no rollout.
 
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
@@ -24,8 +24,8 @@ pub const MAX_STEPS: usize = 32;
 const MIN_HOLD_MS: i64 = 1_000;
 const MAX_HOLD_DAYS: i64 = 30;
 
-/// The steps and the guards of `embergrid binding promote --guarded`. Limits other than `max_ratio` are
-/// shares of rows, from 0 to 1.
+/// The steps and the guards of `embergrid binding promote --guarded`. Limits other than `max_ratio` and
+/// `max_worse` are shares of rows, from 0 to 1.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct RolloutSpec {
@@ -55,6 +55,19 @@ pub struct RolloutSpec {
     /// The outcomes that `max_ratio` does not apply to, such as one that the candidate introduces or
     /// abolishes.
     pub exempt: Vec<String>,
+    /// A label column of the map. While there is a candidate, both revisions are judged by it on each row
+    /// whose label arrives.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub label: Option<String>,
+    /// The score column that `label` judges, if the binding has several that it could judge.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub score: Option<String>,
+    /// By metric, the amount by which the candidate may be worse than the stable revision, in the unit of the
+    /// metric: `mae`, `rmse` and `bias` for a regressor, `accuracy` and `log_loss` for a classifier.
+    #[schemars(with = "BTreeMap<String, f64>")]
+    pub max_worse: BTreeMap<Metric, Margin>,
+    /// The fewest labelled rows on which `max_worse` is judged in a step.
+    pub min_labels: u64,
 }
 
 impl Default for RolloutSpec {
@@ -69,6 +82,10 @@ impl Default for RolloutSpec {
             max_added: BTreeMap::new(),
             max_ratio: Ratio(1.5),
             exempt: Vec::new(),
+            label: None,
+            score: None,
+            max_worse: BTreeMap::new(),
+            min_labels: 1_000,
         }
     }
 }
@@ -106,6 +123,15 @@ impl RolloutSpec {
         if self.min_rows == 0 {
             let error = Error::invalid("min_rows = 0 would pass a step without evidence");
             return Err(SpecError::at("rollout.min_rows")(error.hint("write at least 1")));
+        }
+
+        if self.min_labels == 0 {
+            let error = Error::invalid("min_labels = 0 would pass a step without evidence");
+            return Err(SpecError::at("rollout.min_labels")(error.hint("write at least 1")));
+        }
+        if self.label.is_none() && (self.score.is_some() || !self.max_worse.is_empty()) {
+            let error = Error::invalid("`max_worse` and `score` need a `label`");
+            return Err(SpecError::at("rollout")(error.hint("name the label column: `label = \"minutes\"`")));
         }
 
         if self.exempt.len() > MAX_RULES {
@@ -235,6 +261,61 @@ impl TryFrom<f64> for Ratio {
 impl From<Ratio> for f64 {
     fn from(ratio: Ratio) -> f64 {
         ratio.0
+    }
+}
+
+/// A figure that judges a regressor or a classifier against labels.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Metric {
+    /// The mean absolute error.
+    Mae,
+    /// The root of the mean squared error.
+    Rmse,
+    /// The mean of the prediction minus the label. It is best at 0.
+    Bias,
+    /// The share of rows whose predicted class is the label.
+    Accuracy,
+    /// The mean negative natural logarithm of the probability that the model gives to the label.
+    LogLoss,
+}
+
+/// Its name in files and reports.
+impl fmt::Display for Metric {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Metric::Mae => "mae",
+            Metric::Rmse => "rmse",
+            Metric::Bias => "bias",
+            Metric::Accuracy => "accuracy",
+            Metric::LogLoss => "log_loss",
+        })
+    }
+}
+
+/// The amount by which a [`Metric`] may get worse: a finite number that is not negative.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(try_from = "f64", into = "f64")]
+pub struct Margin(f64);
+
+/// It is never NaN.
+impl Eq for Margin {}
+
+impl TryFrom<f64> for Margin {
+    type Error = Error;
+
+    fn try_from(margin: f64) -> Result<Self> {
+        if margin.is_finite() && margin >= 0.0 {
+            return Ok(Margin(margin));
+        }
+        Err(Error::invalid(format!("{margin:?} is not an amount by which a metric may get worse"))
+            .hint("write a number of at least 0, in the unit of the metric"))
+    }
+}
+
+impl From<Margin> for f64 {
+    fn from(margin: Margin) -> f64 {
+        margin.0
     }
 }
 

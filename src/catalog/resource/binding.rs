@@ -245,7 +245,7 @@ fn candidate_changes(before: &Binding, after: &Binding) -> Vec<String> {
             if candidate.binding.spec.rollout.is_none() {
                 changes.push("it has no [rollout], so the default limits apply".to_owned());
             }
-            if candidate.binding.spec.decision.is_none() {
+            if candidate.binding.spec.decision.is_none() && plan.max_worse.is_empty() {
                 changes.push(
                     "it has no [decision], so the guards notice failed and late scores, but not different \
                      ones"

@@ -34,6 +34,7 @@ const PLAIN: &[(&str, &str)] = &[
     ("binding.decision.rules", "name then"),
     ("binding.reasons", "column top score adverse groups"),
     ("binding.rollout", "steps hold min_rows max_failed max_late max_changed max_added max_ratio exempt"),
+    ("binding.rollout", "label score max_worse min_labels"),
     ("connection", "serves paths topics tables node shared brokers tls options host port user database"),
     ("connection", "session_expiry bucket region endpoint access_key_id secret_access_key.secret"),
     ("connection", "ca.secret cert.secret key.secret password.secret"),

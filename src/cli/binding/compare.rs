@@ -22,6 +22,9 @@ use crate::{
 };
 
 /// Compare the candidate with the stable (current) revision on live writes.
+///
+/// If the candidate's `[rollout]` names a `label`, both are also judged on the rows whose labels have
+/// arrived.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid binding compare fraud --since 1h")]
 pub(super) struct Compare {
@@ -55,15 +58,16 @@ pub(super) struct Backtest {
     /// Only the rows that satisfy this SQL condition.
     #[arg(long = "where", value_name = "SQL")]
     condition: Option<String>,
-    /// A SQL condition that is true for the positive class, and null for a row without a label.
+    /// A SQL expression that is null for a row without a label. A condition is true for the positive class.
+    /// Any other value is the number that a regressor should predict, or the class of a classifier.
     #[arg(long, value_name = "SQL")]
     label: Option<String>,
     #[command(flatten)]
     params: Params,
-    /// The score column that the label judges, if the binding has several.
+    /// The score column that the label judges, if the binding has several that it could judge.
     #[arg(long, value_name = "COLUMN", requires = "label")]
     score: Option<String>,
-    /// A score of at least this value predicts the positive class; 0.5 by default.
+    /// If the label is a condition, a score of at least this value predicts that it is true; 0.5 by default.
     #[arg(long, requires = "label", allow_negative_numbers = true)]
     threshold: Option<f64>,
     /// A numeric column, such as an amount, to sum for each pair of outcomes.

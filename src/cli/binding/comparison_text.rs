@@ -10,7 +10,7 @@
 use embergrid_api::report::comparison::{CanaryTraffic, Comparison, DecisionPair, Quality};
 
 use crate::{
-    figures::{count, significant},
+    figures::{count, counted, significant},
     table::Table,
 };
 
@@ -79,20 +79,27 @@ fn decisions(report: &Comparison) -> Option<String> {
     })
 }
 
-/// The sections that judge both sides against the labels, which are the known true classes.
-fn quality(quality: &Quality) -> [Option<String>; 4] {
-    let [labelled, positives, unlabelled] =
-        [quality.labelled, quality.positives, quality.unlabelled].map(count);
-    let judged = quality
-        .score
-        .as_ref()
-        .map(|score| format!("; precision and recall of {score} >= {}", quality.threshold));
+/// The line that says which rows have a label, and which score it judges.
+fn labels(quality: &Quality) -> String {
+    let mut text = format!("labels: {}", counted(quality.labelled, "row"));
+    if let Some(positives) = quality.positives {
+        text += &format!(", {} positive", count(positives));
+    }
+    if let Some(unlabelled) = quality.unlabelled {
+        text += &format!("; {} without a label", count(unlabelled));
+    }
 
+    match (&quality.score, quality.threshold) {
+        (Some(score), Some(threshold)) => format!("{text}; precision and recall of {score} >= {threshold}"),
+        (Some(score), None) => format!("{text}; compared with {score}"),
+        (None, _) => text,
+    }
+}
+
+/// The sections that judge both sides against the labels, which are the known true values.
+fn quality(quality: &Quality) -> [Option<String>; 4] {
     [
-        Some(format!(
-            "labels: {labelled} rows, {positives} positive; {unlabelled} without a label{}",
-            judged.unwrap_or_default()
-        )),
+        Some(labels(quality)),
         table(["METRIC", "BASELINE", "CANDIDATE", "DIFFERENCE", "95 % INTERVAL"], &quality.metrics, |row| {
             let difference = cell(row.difference.map(|difference| format!("{difference:+.4}")));
             let interval = cell(row.low.zip(row.high).map(|(low, high)| format!("{low:+.4} to {high:+.4}")));

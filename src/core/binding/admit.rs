@@ -13,7 +13,9 @@ use embergrid_api::resource::rollout::{CandidateSource, RolloutAction};
 use embergrid_catalog::{Binding, Catalog, Command, Map, RolloutChange, RolloutCommand};
 use embergrid_types::{Error, Result};
 
-use super::{Compiled, Decider, TrafficSplit, chain, compile, reasons, rollback, unstored, vectors};
+use super::{
+    Compiled, Decider, RolloutLabel, TrafficSplit, chain, compile, reasons, rollback, unstored, vectors,
+};
 
 /// Compiles the bindings of one map that have a model, in topological order: each follows those whose scores
 /// it reads.
@@ -53,7 +55,10 @@ pub fn admit(catalog: &Catalog, command: &Command) -> Result<Catalog> {
             message: format!("{}, in its candidate", error.message).into(),
             ..error
         })?;
-        TrafficSplit::compile(candidate, after.map(&stable.spec.map)?)?;
+
+        let map = after.map(&stable.spec.map)?;
+        TrafficSplit::compile(candidate, map)?;
+        RolloutLabel::compile(&after, map, stable, &candidate.binding)?;
     }
 
     // The remaining checks refuse changes that are valid, but have a cost that the user may have overlooked.
@@ -124,6 +129,9 @@ fn check_changed_maps(before: &Catalog, after: &Catalog) -> Result<()> {
             Decider::compile(after, binding)?;
             reasons::check_selection(after, binding)?;
             reasons::check_adverse(after, binding)?;
+            // Its next candidate will inherit its `[rollout]`, so a label that cannot judge it is refused
+            // now.
+            RolloutLabel::compile(after, map, binding, binding)?;
         }
     }
     Ok(())

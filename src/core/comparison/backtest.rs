@@ -18,12 +18,12 @@ use embergrid_api::{
 };
 use embergrid_base::row::{Kind, RowRef, Schema};
 use embergrid_catalog::{Binding, Catalog, Map};
-use embergrid_definitions::expr::{Predicate, RowInput, StepBudget};
+use embergrid_definitions::expr::{Expr, RowInput, StepBudget, Value};
 use embergrid_types::{Error, KeyRef, Result, Timestamp, shown_name};
 
 use super::{Case, Contender, Evaluated, Pairing, Point, Sample, Summary, quality, summary::Exclusion};
 use crate::{
-    binding::{Decider, preview},
+    binding::{Decider, JudgedPair, preview},
     filter::{RowFilter, read_scanned},
     partition::MapView,
     store::Record,
@@ -50,12 +50,19 @@ pub struct Backtest {
     warnings: Vec<String>,
 }
 
-/// The ground truth, and the score that is judged against it.
+/// The ground truth.
 #[derive(Debug)]
 struct Label {
-    is_positive: Predicate,
+    expression: Expr,
+    /// The score that it judges if it is a condition. For any other label, the [`Pairing`] has the scores.
+    binary: Option<BinaryScore>,
+}
+
+/// The score that predicts whether a condition is true.
+#[derive(Debug)]
+struct BinaryScore {
     /// The column of the score. Without a numeric score, only decisions are judged.
-    score: Option<usize>,
+    column: Option<usize>,
     threshold: f64,
 }
 
@@ -70,22 +77,30 @@ impl Backtest {
         let map = catalog.map(&catalog.binding(name)?.spec.map)?;
         let view = Arc::new(MapView::compile(catalog, map)?);
         let stable = Contender::new(&view, name);
-        let Tested { candidate, is_canary } = revision_under_test(catalog, &view, name, options)?;
+        let Tested { candidate, definition, is_canary } = revision_under_test(catalog, &view, name, options)?;
 
         let schema = map.schema().ok_or_else(|| Error::internal("a plain map has a binding"))?;
         let sum = options.sum.as_deref().map(|name| summed_column(schema, &candidate, name)).transpose();
-        let pairing = Pairing {
+        let mut pairing = Pairing {
             schema: schema.clone(),
             sum: sum.map_err(|error| error.within("sum"))?,
             baseline: if options.baseline == Baseline::Stable { Some(stable.clone()) } else { None },
             candidate,
             name: name.to_owned(),
             is_live: false,
+            judged: None,
         };
 
         let filter = RowFilter::compile_at(map, options.condition.as_deref(), now)
             .map_err(|error| error.within("where"))?;
         let label = Label::compile(&pairing, map, options, now)?;
+        if let Some(Label { expression, binary: None }) = &label
+            && let Some(kind) = expression.kind()
+        {
+            let sides = [&**catalog.binding(name)?, &*definition];
+            let judged = JudgedPair::compile(catalog, schema, sides, kind, options.score.as_deref());
+            pairing.judged = Some(judged.map_err(|error| error.within("label"))?);
+        }
         let canary = if is_canary { Pairing::live(&view).map(|live| live.candidate) } else { None };
 
         let mut warnings = Vec::new();
@@ -153,12 +168,11 @@ impl Backtest {
         let key = KeyRef::from_packed(record.key())?;
         let label = match &self.label {
             Some(label) => label
-                .is_positive
-                .test(&RowInput::row(row, key, &steps))
+                .value(&RowInput::row(row, key, &steps))
                 .map_err(|error| error.within(format_args!("the label of row {key}")))?,
             None => None,
         };
-        Ok(Some(Case { label, record }))
+        Ok(Some(Case { label, record, is_late_label: false }))
     }
 
     /// The reason to leave a row out of the comparison, if there is one.
@@ -239,11 +253,12 @@ impl Backtest {
     /// The label and the two scores of a row, for the [`Sample`]. Returns `None` unless the row has a label
     /// and both sides have scored it.
     pub fn point(&self, case: &Case, results: &[Result<Evaluated<'_>>; 2]) -> Option<Point> {
-        let column = self.label.as_ref()?.score?;
+        let column = self.label.as_ref()?.binary.as_ref()?.column?;
         let [Ok(baseline), Ok(candidate)] = results else { return None };
         let schema = &self.pairing.schema;
         let scores = [baseline.score(schema, column)?, candidate.score(schema, column)?];
-        Some(Point::new(case.record.key(), scores, case.label?))
+        let is_positive = *case.label.as_ref()? == Value::Bool(true);
+        Some(Point::new(case.record.key(), scores, is_positive))
     }
 
     /// Makes the report from the results of all partitions. This is expensive: it sorts the sample twice, and
@@ -276,19 +291,21 @@ impl Backtest {
         let Some(label) = &self.label else { return Ok(report) };
         // If a side fails on every row, the report has its error instead of a quality.
         if summary.paired.rows == 0 {
-            return Ok(report);
+            return Ok(Comparison { quality: None, ..report });
         }
         if summary.paired.labelled == 0 {
             return Err(Error::invalid(format!(
                 "the label `{}` is null in every row",
-                shown_name(label.is_positive.text())
+                shown_name(label.expression.text())
             ))
             .hint("write the labels first, or select older rows"));
         }
 
-        let score = label.score.map(|column| &self.pairing.schema.columns()[column]);
-        let quality = quality::quality(summary, sample, score, label.threshold);
-        report.warnings.extend(quality::warnings(&quality));
+        // The quality against a number or a class is in the report already.
+        let Some(binary) = &label.binary else { return Ok(report) };
+        let score = binary.column.map(|column| &self.pairing.schema.columns()[column]);
+        let quality = quality::of_condition(summary, sample, score, binary.threshold);
+        report.warnings.extend(quality::warnings(&quality, summary));
         Ok(Comparison { quality: Some(quality), ..report })
     }
 }
@@ -302,19 +319,38 @@ impl Label {
         now: Timestamp,
     ) -> Result<Option<Label>> {
         let judges_score = options.score.is_some() || options.threshold.is_some();
-        if judges_score && (options.label.is_none() || pairing.candidate.scores().next().is_none()) {
-            return Err(Error::invalid(
-                "`score` and `threshold` need a label, and a binding with a numeric score",
-            )
-            .hint("add a label such as `is_fraud is true`, or leave them out"));
+        let nothing_to_judge = || {
+            Error::invalid("`score` and `threshold` need a label, and a binding with a numeric score")
+                .hint("add a label such as `is_fraud is true`, or leave them out")
+        };
+        let Some(text) = &options.label else {
+            return if judges_score { Err(nothing_to_judge()) } else { Ok(None) };
+        };
+
+        let expression =
+            Expr::parse(text, &map.scope().with_now(Some(now))).map_err(|error| error.within("label"))?;
+        let is_condition = matches!(expression.kind(), Some(Kind::Bool) | None);
+        if !is_condition {
+            if options.threshold.is_some() {
+                return Err(Error::invalid("`threshold` needs a label that is a condition")
+                    .hint("leave it out, or compare the label with something, as in `minutes > 30`"));
+            }
+            return Ok(Some(Label { expression, binary: None }));
         }
 
-        let Some(text) = &options.label else { return Ok(None) };
-        let is_positive = Predicate::parse(text, &map.scope().with_now(Some(now)))
-            .map_err(|error| error.within("label"))?;
-        let score = judged_score(pairing, options.score.as_deref())?;
+        if judges_score && pairing.candidate.scores().next().is_none() {
+            return Err(nothing_to_judge());
+        }
+        let column = judged_score(pairing, options.score.as_deref())?;
         let threshold = options.threshold.unwrap_or(DEFAULT_THRESHOLD);
-        Ok(Some(Label { is_positive, score, threshold }))
+        Ok(Some(Label { expression, binary: Some(BinaryScore { column, threshold }) }))
+    }
+
+    /// The label of a row. NaN and the infinities count as null: data frames write NaN for a missing number.
+    fn value(&self, row: &RowInput<'_>) -> Result<Option<Value<'static>>> {
+        let value = self.expression.eval(row)?;
+        let is_known = value != Value::Null && value.scalar().is_finite();
+        Ok(is_known.then(|| value.into_owned()))
     }
 }
 
@@ -356,6 +392,7 @@ fn judged_score(pairing: &Pairing, name: Option<&str>) -> Result<Option<usize>> 
 /// The revision that a backtest runs.
 struct Tested {
     candidate: Contender,
+    definition: Arc<Binding>,
     /// Whether the rows that the binding's candidate has served as a canary already have this revision's
     /// results.
     is_canary: bool,
@@ -375,16 +412,18 @@ fn revision_under_test(
         let is_canary = matches_canary(previewed.binding(name)?, catalog.binding(name)?);
         let view = Arc::new(MapView::compile(&previewed, &view.map)?);
         let candidate = Contender { revision: None, ..Contender::new(&view, name) };
-        return Ok(Tested { candidate, is_canary });
+        return Ok(Tested { candidate, definition: previewed.binding(name)?.clone(), is_canary });
     }
 
     // The map's candidate may be that of another binding.
     if let Some(candidate) = &view.candidate
-        && *candidate.name == *name
+        && let Some(stored) = catalog.candidate(name)
     {
-        return Ok(Tested { candidate: Contender::new(&candidate.view, name), is_canary: true });
+        let definition = stored.binding.clone();
+        return Ok(Tested { candidate: Contender::new(&candidate.view, name), definition, is_canary: true });
     }
-    Ok(Tested { candidate: Contender::new(view, name), is_canary: false })
+    let definition = catalog.binding(name)?.clone();
+    Ok(Tested { candidate: Contender::new(view, name), definition, is_canary: false })
 }
 
 /// Whether `tested` makes the same change to `stable` as the candidate of `stable` does.

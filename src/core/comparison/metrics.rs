@@ -4,18 +4,14 @@
 //! A backtest scores stored, labelled rows with two models, its *sides*: 0 is the baseline, and 1 the
 //! candidate. The metrics of a side come from one sweep over its scores, from the highest down.
 //!
-//! The intervals come from the delete-a-group jackknife (Kott 2001). The rows are split into [`GROUPS`]
-//! groups, and the metrics are computed again without each group. The spread of these *replicates* estimates
-//! the sampling error. All rows of an entity, such as a card, are in the same group, because they are not
-//! independent of each other.
+//! The intervals come from the [`jackknife`], which computes the metrics again without each group of rows.
 
 use embergrid_api::report::comparison::{CalibrationBin, QualityMetric};
+use embergrid_catalog::jackknife::{self, GROUPS};
 
-use super::{Point, SIDES, mean, sample::GROUPS};
+use super::{Point, SIDES, mean};
 
 const NAMES: [&str; 5] = ["roc_auc", "average_precision", "precision", "recall", "brier"];
-/// The 97.5 % quantile of Student's t distribution with `GROUPS - 1` degrees of freedom.
-const T_QUANTILE: f64 = 2.093_024_054_408_31;
 const CALIBRATION_BINS: usize = 10;
 
 /// The metrics in the order of [`NAMES`], with `None` where one is undefined.
@@ -53,7 +49,7 @@ pub(super) fn metrics(points: &mut [Point], threshold: f64) -> Vec<QualityMetric
             high: None,
         };
         if let Some(difference) = difference
-            && let Some(margin) = margin_of_error(&replicates)
+            && let Some(margin) = jackknife::margin_95(&replicates)
         {
             metric.low = Some(difference - margin);
             metric.high = Some(difference + margin);
@@ -61,19 +57,6 @@ pub(super) fn metrics(points: &mut [Point], threshold: f64) -> Vec<QualityMetric
         metrics.push(metric);
     }
     metrics
-}
-
-/// Half the width of the 95 % interval, or `None` unless every group has a replicate.
-fn margin_of_error(replicates: &[f64]) -> Option<f64> {
-    if replicates.len() != usize::from(GROUPS) {
-        return None;
-    }
-
-    let groups = f64::from(GROUPS);
-    let centre = replicates.iter().sum::<f64>() / groups;
-    let squares: f64 = replicates.iter().map(|replicate| (replicate - centre).powi(2)).sum();
-    let variance = squares * (groups - 1.0) / groups;
-    Some(T_QUANTILE * variance.sqrt())
 }
 
 /// Sorts the points by the score of one side, and computes that side's metrics.

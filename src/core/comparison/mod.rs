@@ -7,8 +7,8 @@
 //!
 //! A [`Pairing`] names both sides. The runtime runs their models, and adds the results to a [`Summary`].
 //! Summaries add up over batches, minutes and nodes, and become one [report](Pairing::report). A shadow keeps
-//! them in a [`Timeline`]. A [`Backtest`] selects the stored rows, and also keeps their scores and labels in
-//! a [`Sample`].
+//! them in a [`Timeline`]. A [`Backtest`] selects the stored rows, and for a label that is a condition also
+//! keeps their scores and labels in a [`Sample`].
 
 mod backtest;
 mod changed_rows;

@@ -12,11 +12,12 @@
 use std::{borrow::Cow, sync::Arc};
 
 use embergrid_base::row::{Kind, RowRef, Scalar, Schema, with_scores};
+use embergrid_definitions::expr::Value;
 use embergrid_types::{Error, KeyRef, Result};
 use smallvec::SmallVec;
 
 use crate::{
-    binding::{Compiled, Decider, Score},
+    binding::{Compiled, Decider, JudgedPair, RowLosses, Score},
     partition::{Cause, Decided, MapView},
     store::{Parts, Record},
 };
@@ -33,8 +34,11 @@ const NOT_STORED: &str = "(not stored)";
 pub struct Case {
     /// The row.
     pub record: Record,
-    /// Whether the row is of the positive class, if that is known.
-    pub label: Option<bool>,
+    /// The row's label, if it is known. It is neither null, NaN nor infinite.
+    pub label: Option<Value<'static>>,
+    /// Whether the row is here only because its label has arrived. The write that it was served by has been
+    /// compared already, so it counts in nothing but the quality.
+    pub is_late_label: bool,
 }
 
 /// One side of a comparison: a revision of a binding, compiled with its map.
@@ -111,6 +115,8 @@ pub struct Pairing {
     pub(super) is_live: bool,
     /// The numeric column that is summed for each pair of outcomes.
     pub(super) sum: Option<usize>,
+    /// The scores that are judged as numbers or classes, if there is such a label.
+    pub(super) judged: Option<JudgedPair>,
 }
 
 impl Pairing {
@@ -125,6 +131,7 @@ impl Pairing {
             name: candidate.name.to_string(),
             is_live: true,
             sum: None,
+            judged: candidate.label.as_ref().map(|label| label.judged.clone()),
         })
     }
 
@@ -221,6 +228,19 @@ impl Pairing {
             Scalar::Vector(_) => format!("the score `{}` has NaN or an infinity", self.column_name(column)),
             value => format!("the score `{}` is {value}", self.column_name(column)),
         }))
+    }
+
+    /// The losses of both sides on a row, if it has a label that is a number or a class.
+    pub(super) fn losses(
+        &self,
+        case: &Case,
+        [baseline, candidate]: [&Evaluated<'_>; 2],
+    ) -> Option<RowLosses> {
+        let judged = self.judged.as_ref()?;
+        let label = case.label.as_ref()?;
+        let baseline = RowRef::trusted(&self.schema, &baseline.row).ok()?;
+        let candidate = RowRef::trusted(&self.schema, &candidate.row).ok()?;
+        judged.losses([baseline, candidate], label.scalar())
     }
 
     /// The value of the summed column in a row, in [millionths](MILLIONTHS). It is 0 if there is no such

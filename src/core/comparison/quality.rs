@@ -1,22 +1,48 @@
-//! The part of a backtest's report that judges both sides against labels, the true classes of the rows. A
-//! backtest compares a *candidate* model and its rules with a *baseline* on stored rows.
+//! The part of a comparison's report that judges both sides against labels, the true values of the rows. A
+//! comparison runs a *candidate* model and its rules beside a *baseline*.
 //!
-//! A score is judged by the metrics of a classifier, on a sample of the labelled rows. A decision is judged
-//! by the precision and the recall of each of its outcomes, on all rows.
+//! If the label is a condition, a score is judged by the metrics of a binary classifier, on a sample of the
+//! labelled rows, and a decision by the precision and the recall of each of its outcomes, on all rows. If it
+//! is a number or a class, the metrics follow from the sums of the losses of all labelled rows.
 
 use std::collections::BTreeMap;
 
-use embergrid_api::report::comparison::{OutcomeQuality, Quality, QualityMetric};
+use embergrid_api::report::comparison::{OutcomeQuality, Quality, QualityMetric, Task};
 use embergrid_base::row::{Column, Kind};
 
 use super::{
-    SIDES, Sample, Summary, mean,
+    Pairing, SIDES, Sample, Summary, mean,
     metrics::{are_probabilities, calibration, metrics},
     summary::{DecisionCounts, LabelCounts},
 };
 
-/// The quality of the decisions in `summary`, and of the column `score`, whose values are in the sample.
-pub(super) fn quality(summary: &Summary, sample: Sample, score: Option<&Column>, threshold: f64) -> Quality {
+/// The quality against a label that is a number or a class, if the comparison has one.
+pub(super) fn of_losses(pairing: &Pairing, summary: &Summary) -> Option<Quality> {
+    let judged = pairing.judged.as_ref()?;
+    let labelled = summary.losses.rows();
+    let unlabelled = if pairing.is_live { None } else { Some(summary.paired.rows - summary.paired.labelled) };
+    Some(Quality {
+        task: judged.task(),
+        labelled,
+        positives: None,
+        unlabelled,
+        score: judged.column().map(|column| pairing.column_name(column).to_owned()),
+        threshold: None,
+        sampled: labelled,
+        metrics: judged.metrics().iter().map(|metric| summary.losses.report(*metric)).collect(),
+        outcomes: Vec::new(),
+        calibration: Vec::new(),
+    })
+}
+
+/// The quality against a condition: that of the decisions in `summary`, and of the column `score`, whose
+/// values are in the sample.
+pub(super) fn of_condition(
+    summary: &Summary,
+    sample: Sample,
+    score: Option<&Column>,
+    threshold: f64,
+) -> Quality {
     let mut points = sample.points;
     let mut score_metrics = Vec::new();
     let mut calibration_bins = Vec::new();
@@ -35,11 +61,12 @@ pub(super) fn quality(summary: &Summary, sample: Sample, score: Option<&Column>,
 
     let LabelCounts { rows, labelled, positives, .. } = summary.paired;
     Quality {
+        task: Task::Binary,
         labelled,
-        positives,
-        unlabelled: rows - labelled,
+        positives: Some(positives),
+        unlabelled: Some(rows - labelled),
         score: score.map(|column| column.name.clone()),
-        threshold,
+        threshold: Some(threshold),
         sampled: points.len() as u64,
         metrics: score_metrics,
         outcomes: summary.decisions.iter().flat_map(|(column, counts)| outcomes(column, counts)).collect(),
@@ -77,11 +104,13 @@ fn outcomes(column: &str, counts: &DecisionCounts) -> Vec<OutcomeQuality> {
 }
 
 /// Warnings that say why figures of the report are null, estimated or biased.
-pub(super) fn warnings(quality: &Quality) -> Vec<String> {
-    if quality.positives == 0 || quality.positives == quality.labelled {
+pub(super) fn warnings(quality: &Quality, summary: &Summary) -> Vec<String> {
+    if let Some(positives) = quality.positives
+        && (positives == 0 || positives == quality.labelled)
+    {
         return vec![format!(
             "every label is {}: the figures need both classes, and are null",
-            quality.positives > 0
+            positives > 0
         )];
     }
 
@@ -90,7 +119,22 @@ pub(super) fn warnings(quality: &Quality) -> Vec<String> {
     };
     let lacks_interval = |figure: &QualityMetric| figure.difference.is_some() && figure.low.is_none();
 
+    let unknown_classes = format!(
+        "{} label(s) name a class that a model does not have: they count as wrong, with the probability 0",
+        summary.losses.unknown_classes
+    );
+
     let mut warnings = Vec::new();
+    if summary.losses.unknown_classes > 0 {
+        warnings.push(unknown_classes.as_str());
+    }
+    if quality.task == Task::Multiclass && quality.metrics.iter().all(|figure| figure.metric != "log_loss") {
+        warnings
+            .push("only the predicted class is judged: the log loss needs the probabilities of all classes");
+    }
+    if quality.labelled > 0 && lacks("rmse") {
+        warnings.push("a side has errors too large to square, and so no RMSE");
+    }
     if lacks("precision") {
         warnings.push("a side has no score at or above the threshold, and so no precision");
     }

@@ -11,6 +11,7 @@ use super::{
     histogram::Histogram,
     mean,
     pairing::MILLIONTHS,
+    quality,
     summary::{DecisionCounts, Exclusion, SideCounts},
 };
 
@@ -19,7 +20,7 @@ const QUANTILES: [f64; 5] = [0.1, 0.5, 0.9, 0.99, 0.999];
 
 impl Pairing {
     /// Makes the report for live writes. A backtest starts from it too. Its warnings say why rows were left
-    /// out.
+    /// out, and what limits the quality.
     pub fn report(&self, summary: &Summary) -> Comparison {
         let [baseline_counts, candidate_counts] = &summary.sides;
         let evaluated = baseline_counts.failed + summary.compared();
@@ -33,22 +34,30 @@ impl Pairing {
             summary.decisions.iter().flat_map(|(column, counts)| outcome_pairs(column, counts, has_sum));
         let rules = summary.decisions.iter().flat_map(|(column, counts)| rule_hits(column, counts));
 
+        let quality = quality::of_losses(self, summary);
+        let mut warnings: Vec<_> =
+            summary.excluded.iter().map(|(cause, rows)| cause.describe(*rows)).collect();
+        if let Some(quality) = &quality {
+            warnings.extend(quality::warnings(quality, summary));
+        }
+
+        let runs = evaluated + summary.late_labels;
         Comparison {
             binding: self.name.clone(),
             rows,
             skipped: rows - evaluated,
             compared: summary.compared(),
             changed: summary.changed,
-            baseline: compared_side(self.baseline.as_ref(), baseline_counts, evaluated),
-            candidate: compared_side(Some(&self.candidate), candidate_counts, evaluated),
+            baseline: compared_side(self.baseline.as_ref(), baseline_counts, runs),
+            candidate: compared_side(Some(&self.candidate), candidate_counts, runs),
             canary: Some(summary.traffic.canary),
             scores: scores.collect(),
             decisions: decisions.collect(),
             sum: self.sum.map(|column| self.column_name(column).to_owned()),
             changed_rows: summary.changed_rows.rows(self.erasures()),
             rules: rules.collect(),
-            quality: None,
-            warnings: summary.excluded.iter().map(|(cause, rows)| cause.describe(*rows)).collect(),
+            quality,
+            warnings,
         }
     }
 }

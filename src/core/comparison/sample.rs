@@ -6,14 +6,12 @@
 //! below a cutoff, which falls as the sample fills. So the sample does not depend on the order in which the
 //! partitions deliver their rows.
 
-use embergrid_types::placement_hash;
+use embergrid_catalog::jackknife;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The most rows that the quality of a score is computed from.
 pub const MAX_SAMPLE_ROWS: usize = 5_000_000;
-/// The number of groups of entities that the jackknife leaves out in turn, to estimate confidence intervals.
-pub(super) const GROUPS: u8 = 20;
 
 /// The label of one row, and its scores under both sides.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
@@ -21,8 +19,7 @@ pub struct Point {
     /// The scores of the baseline and the candidate.
     pub(super) scores: [f64; 2],
     pub(super) is_positive: bool,
-    /// The jackknife group of the row's entity, such as a card. The entity is the part of the key that
-    /// chooses the partition (its affinity), or else the whole key.
+    /// The jackknife group of the row's entity, such as a card.
     pub(super) group: u8,
     /// The hash of the row's whole key, which decides whether it is sampled.
     hash: u32,
@@ -30,8 +27,7 @@ pub struct Point {
 
 impl Point {
     pub(super) fn new(key: &[u8], scores: [f64; 2], is_positive: bool) -> Self {
-        let group = (placement_hash(key) % u64::from(GROUPS)) as u8;
-        Point { scores, is_positive, group, hash: xxh3_64(key) as u32 }
+        Point { scores, is_positive, group: jackknife::group_of(key), hash: xxh3_64(key) as u32 }
     }
 }
 

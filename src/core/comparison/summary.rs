@@ -10,7 +10,8 @@
 use std::{collections::BTreeMap, ops::AddAssign, time::Duration};
 
 use embergrid_api::report::comparison::CanaryTraffic;
-use embergrid_catalog::GuardCounts;
+use embergrid_catalog::{GuardCounts, PairedLosses};
+use embergrid_definitions::expr::Value;
 use embergrid_types::{Error, Result};
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
@@ -19,7 +20,7 @@ use super::{Case, Evaluated, Pairing, changed_rows::ChangedRows, histogram::Hist
 use crate::partition::ServedBy;
 
 /// The results of both sides on some rows. Columns go by name, because their indices change with the schema.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Summary {
     /// All rows, compared or not.
     pub(super) traffic: Traffic,
@@ -40,6 +41,11 @@ pub struct Summary {
     pub(super) scores: BTreeMap<String, [Histogram; 2]>,
     /// The counts of each decision column.
     pub(super) decisions: BTreeMap<String, DecisionCounts>,
+    /// The losses on the rows whose label is a number or a class.
+    pub(super) losses: PairedLosses,
+    /// The rows that were run again because their labels have arrived. They count only in `losses` and in the
+    /// cost.
+    pub(super) late_labels: u64,
 }
 
 /// Counts of all rows, including the live writes that there was no time to compare.
@@ -104,7 +110,20 @@ pub(super) struct DecisionCounts {
 impl Summary {
     /// Adds the results of the baseline and the candidate for one row. Returns false if the row is left out.
     pub fn add(&mut self, pairing: &Pairing, case: &Case, results: &[Result<Evaluated<'_>>; 2]) -> bool {
-        if let Some(column) = pairing.lacking_input(case, results) {
+        let lacking_input = pairing.lacking_input(case, results);
+        if lacking_input.is_none()
+            && let [Ok(baseline), Ok(candidate)] = results
+            && let Some(losses) = pairing.losses(case, [baseline, candidate])
+        {
+            self.losses.add(case.record.key(), losses.sides);
+            self.losses.unknown_classes += u64::from(losses.is_unknown_class);
+        }
+        if case.is_late_label {
+            self.late_labels += 1;
+            return false;
+        }
+
+        if let Some(column) = lacking_input {
             let cause = Exclusion::Missing(pairing.column_name(column).to_owned());
             *self.excluded.entry(cause).or_default() += 1;
             return false;
@@ -116,7 +135,7 @@ impl Summary {
             [Err(error), _] => self.sides[0].fail(error),
             [_, Err(error)] => self.sides[1].fail(error),
             [Ok(baseline), Ok(candidate)] => {
-                let counts = LabelCounts::of_row(case.label, pairing.summand(case));
+                let counts = LabelCounts::of_row(case.label.as_ref(), pairing.summand(case));
                 self.paired += counts;
                 self.add_scores(pairing, [baseline, candidate]);
                 self.add_decisions(pairing, case, [baseline, candidate], counts);
@@ -201,6 +220,8 @@ impl Summary {
         self.changed += other.changed;
         self.changed_rows.merge(&other.changed_rows);
         self.undecided += other.undecided;
+        self.losses.merge(&other.losses);
+        self.late_labels += other.late_labels;
 
         for (side, other_side) in self.sides.iter_mut().zip(&other.sides) {
             side.merge(other_side);
@@ -239,6 +260,7 @@ impl Summary {
             served_failed: canary.failed,
             late: canary.late,
             outcomes: BTreeMap::new(),
+            losses: self.losses.clone(),
         };
 
         for (column, decisions) in &self.decisions {
@@ -298,11 +320,11 @@ impl SideCounts {
 
 impl LabelCounts {
     /// The counts of a single row.
-    fn of_row(label: Option<bool>, sum: i128) -> Self {
+    fn of_row(label: Option<&Value<'_>>, sum: i128) -> Self {
         LabelCounts {
             rows: 1,
             labelled: label.is_some().into(),
-            positives: (label == Some(true)).into(),
+            positives: (label == Some(&Value::Bool(true))).into(),
             sum,
         }
     }

@@ -12,17 +12,20 @@
 //! passes when all guards are met, enough rows were compared, and its *hold*, the least duration of a step,
 //! is over.
 //!
+//! A guard may also limit how much worse the candidate is in a metric against labels, such as the mean
+//! absolute error. It follows the same rule, on the rows whose labels arrive during the step.
+//!
 //! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
 //! the simulator can switch on.
 
 use std::{collections::BTreeMap, fmt};
 
-use embergrid_api::resource::rollout::{Percent, RolloutSpec, Share};
+use embergrid_api::resource::rollout::{Margin, Metric, Percent, RolloutSpec, Share};
 use embergrid_base::mutant::Mutant;
 use embergrid_types::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::{Candidate, RolloutChange, RolloutCommand, outcome::OutcomeCounts};
+use super::{Candidate, RolloutChange, RolloutCommand, losses::PairedLosses, outcome::OutcomeCounts};
 
 /// The quantile of the normal distribution for a two-sided interval of 99.9 %.
 const Z: f64 = 3.290_526_731_491_926;
@@ -34,7 +37,7 @@ const PATIENCE: u64 = 10;
 const NEGLIGIBLE: u64 = 2;
 
 /// The rows of one step, on one node or summed over several.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct GuardCounts {
     /// The rows that both revisions were run on, and that the stable one can take.
     pub compared: u64,
@@ -52,6 +55,8 @@ pub struct GuardCounts {
     pub served_failed: u64,
     /// The assigned rows whose score was late.
     pub late: u64,
+    /// The losses of both revisions on the rows whose labels have arrived.
+    pub losses: PairedLosses,
 }
 
 impl GuardCounts {
@@ -63,6 +68,7 @@ impl GuardCounts {
         self.served += other.served;
         self.served_failed += other.served_failed;
         self.late += other.late;
+        self.losses.merge(&other.losses);
         for (outcome, rows) in &other.added {
             *self.added.entry(outcome.clone()).or_default() += rows;
         }
@@ -99,6 +105,9 @@ impl GuardCounts {
             shares.push(Guard::share(&format!("added {outcome}"), hits, self.compared, *limit));
         }
         let mut guards: Vec<Guard> = shares.into_iter().flatten().collect();
+        for (metric, limit) in &plan.max_worse {
+            guards.push(Guard::metric(*metric, &self.losses, *limit, plan.min_labels));
+        }
 
         let mut outcomes = self.outcomes.clone();
         if let Some(decision) = &candidate.binding.spec.decision {
@@ -128,7 +137,7 @@ impl GuardCounts {
 /// The conclusion that the counts allow about a limit, ordered from best to worst.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Finding {
-    /// The observed share is within the limit.
+    /// The observed figure is within the limit.
     Met,
     /// More rows are needed.
     Open,
@@ -171,6 +180,35 @@ impl Guard {
             figures: format!("{name} {hits} of {rows}"),
             setting: format!("limit {limit}"),
         })
+    }
+
+    /// Bounds the amount by which the candidate is worse than the stable revision in a metric.
+    fn metric(metric: Metric, losses: &PairedLosses, limit: Margin, min_labels: u64) -> Self {
+        let limit = f64::from(limit);
+        let setting = format!("max_worse {limit}");
+        let rows = losses.rows();
+
+        // Errors have long tails, so an interval from a few rows is too narrow. Labels that name no class of
+        // the models are no evidence either: if all were misspelt, both revisions would be equally wrong.
+        let evidence = rows - losses.unknown_classes;
+        if evidence < min_labels {
+            let figures = format!("{metric} has {evidence} of {min_labels} labels");
+            return Guard { finding: Finding::Open, figures, setting };
+        }
+        let Some(worsening) = losses.worsening(metric) else {
+            return Guard { finding: Finding::Open, figures: format!("{metric} has overflowed"), setting };
+        };
+
+        let finding = if worsening.amount <= limit {
+            Finding::Met
+        } else if worsening.at_least.is_some_and(|at_least| at_least > limit) {
+            Finding::Violated
+        } else {
+            Finding::Open
+        };
+        let [stable, candidate] = worsening.figures;
+        let figures = format!("{metric} from {stable:.4} to {candidate:.4} on {rows} labels");
+        Guard { finding, figures, setting }
     }
 
     /// Bounds two ratios: of the outcome's larger total to the smaller, and of the rows that lose it to those
@@ -303,7 +341,42 @@ impl Candidate {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use embergrid_types::Key;
+
+    use super::{super::losses::Losses, *};
+
+    /// The finding for a limit of 1, if the rows of each entity have the errors that `errors` gives it.
+    fn finding(metric: Metric, entities: i64, rows_each: u64, errors: impl Fn(i64) -> [f64; 2]) -> Finding {
+        let mut losses = PairedLosses::default();
+        for entity in 0..entities {
+            for _ in 0..rows_each {
+                losses.add(Key::from(entity).packed(), errors(entity).map(Losses::of_error));
+            }
+        }
+        Guard::metric(metric, &losses, Margin::try_from(1.0).unwrap(), 100).finding
+    }
+
+    #[test]
+    fn a_metric_is_judged_only_on_enough_labels() {
+        assert!(finding(Metric::Mae, 99, 1, |_| [1.0, 1.0]) == Finding::Open);
+        assert!(finding(Metric::Mae, 99, 1, |_| [1.0, 9.0]) == Finding::Open);
+        assert!(finding(Metric::Mae, 100, 1, |_| [1.0, 2.0]) == Finding::Met);
+        assert!(finding(Metric::Mae, 100, 1, |_| [1.0, 9.0]) == Finding::Violated);
+    }
+
+    #[test]
+    fn the_rows_of_one_entity_do_not_violate_a_limit() {
+        let one_is_far_off = |entity| if entity == 0 { [1.0, 500.0] } else { [1.0, 1.0] };
+        assert!(finding(Metric::Mae, 100, 50, one_is_far_off) == Finding::Open);
+        assert!(finding(Metric::Rmse, 1, 500, one_is_far_off) == Finding::Open);
+        assert!(finding(Metric::Rmse, 10, 50, |_| [1.0, 9.0]) == Finding::Violated);
+    }
+
+    #[test]
+    fn a_bias_is_worse_in_either_direction() {
+        assert!(finding(Metric::Bias, 100, 1, |_| [1.0, -9.0]) == Finding::Violated);
+        assert!(finding(Metric::Bias, 100, 1, |_| [-9.0, 1.0]) == Finding::Met);
+    }
 
     /// The values are from `scipy.stats.binomtest(hits, rows).proportion_ci(0.999, "wilson").low`.
     #[test]

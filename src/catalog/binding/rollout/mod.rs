@@ -8,6 +8,8 @@
 //! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 pub(crate) mod guard;
+pub mod jackknife;
+pub(crate) mod losses;
 pub(crate) mod outcome;
 
 use std::{collections::BTreeSet, fmt, sync::Arc};

@@ -16,6 +16,7 @@
 use std::sync::Arc;
 
 use embergrid_base::{mutant::Mutant, row::RowRef};
+use embergrid_definitions::expr::Value;
 use embergrid_types::{JoinId, Key, Result};
 
 use super::{
@@ -28,15 +29,19 @@ use crate::{
     store::{Lineage, Record},
 };
 
-/// A live write that a binding with a candidate has scored or decided.
+/// A live write that a binding with a candidate has scored or decided, or that brings the label by which the
+/// candidate is judged.
 #[derive(Clone, Debug)]
 pub struct Served {
     /// The stable view of the map, which has the candidate.
     pub map: Arc<MapView>,
     /// The row. It has no scores if the write was refused because they were late.
     pub record: Record,
-    /// The revision that has served it.
-    pub by: ServedBy,
+    /// The revision that has served it. `None` if the write keeps the row's results, and only brings its
+    /// label.
+    pub by: Option<ServedBy>,
+    /// The label, if it has arrived with this write.
+    pub label: Option<Value<'static>>,
 }
 
 /// The revision that serves a write.

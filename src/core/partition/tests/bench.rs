@@ -352,7 +352,10 @@ pub(crate) fn line(effect: &Effect) -> String {
         Effect::Propose { epoch, change, .. } => format!("propose {change:?} at {epoch}"),
         Effect::Grown { added, .. } => format!("grown by {added}"),
         Effect::Fill(kind) => kind.name().to_owned(),
-        Effect::Served(served) => format!("served {:?}", served.by),
+        Effect::Served(served) => match served.by {
+            Some(by) => format!("served {by:?}"),
+            None => "judged".to_owned(),
+        },
         Effect::Decided(Decided { decider, index, .. }) => {
             format!("decided {}", decider.decisions[*index].rule)
         }

@@ -10,11 +10,16 @@
 
 use std::sync::Arc;
 
+use embergrid_base::row::RowRef;
 use embergrid_catalog::{Catalog, Map};
+use embergrid_definitions::expr::Value;
 use embergrid_types::Result;
 
 use super::MapView;
-use crate::binding::TrafficSplit;
+use crate::{
+    binding::{RolloutLabel, TrafficSplit},
+    store::Record,
+};
 
 /// The candidate among the bindings of a map.
 #[derive(Debug)]
@@ -29,6 +34,8 @@ pub struct CandidateView {
     pub view: Arc<MapView>,
     /// Selects the rows that it serves as a canary. `None` for a shadow.
     pub split: Option<TrafficSplit>,
+    /// The label that judges it and the stable revision, if its `[rollout]` names one.
+    pub label: Option<RolloutLabel>,
 }
 
 impl CandidateView {
@@ -44,6 +51,20 @@ impl CandidateView {
             step: candidate.step,
             view: Arc::new(MapView::compile(&promoted, map)?),
             split: TrafficSplit::compile(candidate, map)?,
+            label: RolloutLabel::compile(catalog, map, stable, &candidate.binding)?,
         }))
+    }
+
+    /// The value of that label, if the row `new` has one and the row `old` that it replaces had none. So a
+    /// row is not judged again when its label is repeated or corrected.
+    pub(crate) fn arrived_label(&self, old: Option<&Record>, new: &Record) -> Option<Value<'static>> {
+        let column = self.label.as_ref()?.column;
+        let schema = self.view.map.schema()?;
+        let label_of = |record: &Record| {
+            let value = RowRef::trusted(schema, record.value()).ok()?.value(column);
+            (!value.is_null() && value.is_finite()).then(|| Value::from(value).into_owned())
+        };
+
+        if old.and_then(label_of).is_some() { None } else { label_of(new) }
     }
 }

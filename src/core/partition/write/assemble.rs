@@ -16,13 +16,13 @@
 //! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
 //! the simulator can switch on.
 
-use std::mem;
+use std::{mem, sync::Arc};
 
 use embergrid_base::{
     mutant::Mutant,
     row::{Editor, RowRef, Scalar},
 };
-use embergrid_definitions::rolling::RowId;
+use embergrid_definitions::{expr::Value, rolling::RowId};
 use embergrid_types::{BindingId, Error, Result};
 use smallvec::SmallVec;
 
@@ -44,6 +44,7 @@ use crate::{
             canary::{Served, ServedBy},
             requests::ScoreSet,
         },
+        view::MapView,
     },
     store::{Lineage, Parts, Record},
 };
@@ -92,7 +93,7 @@ impl Assembly<'_> {
 
         // A rollout also counts the writes that are refused because a score is late.
         if let Err(error) = self.check_required(scores) {
-            self.report_served(served_by, &Record::of(op.request.key.packed(), row), effects);
+            self.report_served(served_by, None, &Record::of(op.request.key.packed(), row), effects);
             return Completion::refusal(error);
         }
 
@@ -108,7 +109,11 @@ impl Assembly<'_> {
             return Completion::answer(Ok(Outcome { record: Some(new), ..Outcome::default() }));
         }
 
-        self.report_served(served_by, &new, effects);
+        let label = match &self.stable_view().candidate {
+            Some(candidate) if is_live => candidate.arrived_label(write.old.as_ref(), &new),
+            _ => None,
+        };
+        self.report_served(served_by, label, &new, effects);
         if is_live && !write.map.map.enrichment.labels.is_empty() {
             effects.extend(write.map.new_labels(write.old.as_ref(), &new).map(Effect::Labelled));
         }
@@ -116,16 +121,26 @@ impl Assembly<'_> {
     }
 
     /// Tells a rollout, which tries a candidate revision of a binding beside the stable one, which of the two
-    /// has served the row, so that it can compare them.
-    fn report_served(&self, served_by: Option<ServedBy>, record: &Record, effects: &mut Vec<Effect>) {
-        if let Some(by) = served_by
-            && let Some(assignment) = &self.write.assignment
-        {
-            effects.push(Effect::Served(Served {
-                map: assignment.stable.clone(),
-                record: record.clone(),
-                by,
-            }));
+    /// has served the row and which label has arrived for it, so that it can compare them.
+    fn report_served(
+        &self,
+        by: Option<ServedBy>,
+        label: Option<Value<'static>>,
+        record: &Record,
+        effects: &mut Vec<Effect>,
+    ) {
+        if by.is_some() || label.is_some() {
+            let map = self.stable_view().clone();
+            effects.push(Effect::Served(Served { map, record: record.clone(), by, label }));
+        }
+    }
+
+    /// The view of the map that has the candidate, if there is one. The write itself may be under the
+    /// candidate's view. A write over a stored event is assigned to neither, and is under the stable one.
+    fn stable_view(&self) -> &Arc<MapView> {
+        match &self.write.assignment {
+            Some(assignment) => &assignment.stable,
+            None => &self.write.map,
         }
     }
 

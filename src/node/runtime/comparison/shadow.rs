@@ -5,6 +5,9 @@
 //! on real traffic. A binding is the definition that scores a map with a model. The results feed reports, and
 //! the *guards*: limits that decide whether a step of the candidate's rollout passes.
 //!
+//! A label usually arrives long after its row was served. The write that brings it is sampled like any other,
+//! and both revisions are then run on the stored row, so the shadow keeps no scores until then.
+//!
 //! Workers only count their writes and add them to a bounded backlog, under one lock per *tick* (batch of
 //! messages). The backlog is a stack, so that a shadow which cannot keep up still sees current traffic.
 
@@ -15,7 +18,6 @@ use embergrid_catalog::GuardCounts;
 use embergrid_core::{
     comparison::{Case, Pairing, Summary, Timeline, Traffic},
     partition::{MapView, Served, View},
-    store::Record,
 };
 use embergrid_types::{MapId, Result};
 use parking_lot::Mutex;
@@ -185,13 +187,19 @@ impl Shadow {
 
 impl Backlog {
     fn offer(&mut self, write: &Served) {
-        self.traffic.count(write.by);
-        self.sample(&write.record);
+        if let Some(by) = write.by {
+            self.traffic.count(by);
+        }
+        self.sample(|| Case {
+            record: write.record.clone(),
+            label: write.label.clone(),
+            is_late_label: write.by.is_none(),
+        });
     }
 
     /// Reservoir sampling into the free slots. Otherwise a shadow that cannot keep up would see only the
     /// first rows of each burst.
-    fn sample(&mut self, record: &Record) {
+    fn sample(&mut self, case: impl FnOnce() -> Case) {
         self.offered += 1;
         if self.is_full() {
             let slot = fastrand::usize(..self.offered);
@@ -205,9 +213,10 @@ impl Backlog {
 
         // The replaced row may have freed too few bytes.
         if !self.is_full() {
-            self.bytes += record.size();
+            let case = case();
+            self.bytes += case.record.size();
             self.sampled += 1;
-            self.cases.push(Case { record: record.clone(), label: None });
+            self.cases.push(case);
         }
     }
 
@@ -245,6 +254,7 @@ impl Grid {
 
 #[cfg(test)]
 mod tests {
+    use embergrid_core::store::Record;
     use embergrid_types::Key;
 
     use super::*;
@@ -255,9 +265,10 @@ mod tests {
         let mut backlog = Backlog::default();
         let key = Key::from(0_i64);
         let [head, tail] = [b"head", b"tail"].map(|value| Record::of(key.packed(), value));
-        (0..BACKLOG_ROWS).for_each(|_| backlog.sample(&head));
+        let case = |record: &Record| Case { record: record.clone(), label: None, is_late_label: false };
+        (0..BACKLOG_ROWS).for_each(|_| backlog.sample(|| case(&head)));
         backlog.take(200);
-        (0..2_000).for_each(|row| backlog.sample(if row < 1_000 { &head } else { &tail }));
+        (0..2_000).for_each(|row| backlog.sample(|| case(if row < 1_000 { &head } else { &tail })));
         assert_eq!((backlog.cases.len(), backlog.bytes), (BACKLOG_ROWS, BACKLOG_ROWS * head.size()));
         let tails = backlog.take(200).1.iter().filter(|case| case.record.value() == tail.value()).count();
         assert!((60..140).contains(&tails), "{tails}");

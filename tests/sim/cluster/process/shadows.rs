@@ -12,6 +12,7 @@ pub(crate) struct Shadows(BTreeMap<(String, u32, u32), GuardCounts>);
 impl Shadows {
     /// A decision counts as changed if exactly one of the revisions runs version 1: all later ones decline.
     pub(super) fn add(&mut self, Served { map, by, .. }: &Served) {
+        let Some(by) = by else { return };
         let candidate = map.candidate.as_ref().expect("only a map with a candidate reports its writes");
         let is_first = |view: &MapView| view.bindings[0].model.version == 1;
         let counts =

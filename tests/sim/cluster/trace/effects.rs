@@ -74,9 +74,11 @@ impl Trace {
             Effect::Decided(Decided { decider, index, .. }) => {
                 self.add((decider.binding, decider.revision, index))
             }
-            Effect::Served(Served { map, record, by }) => {
+            Effect::Served(Served { map, record, by, .. }) => {
                 self.add(record.digest(0));
-                self.add_kind(by);
+                if let Some(by) = by {
+                    self.add_kind(by);
+                }
                 self.add_view(map);
             }
             Effect::Labelled(label) => self.add_text(label),

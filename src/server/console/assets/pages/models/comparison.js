@@ -1,7 +1,7 @@
 // A candidate compared with the stable revision.
 
 import { get, path } from "../../api.js";
-import { brief, count, micros, percent, plural, rounded } from "../../format.js";
+import { brief, count, micros, percent, plural, rounded, UNKNOWN } from "../../format.js";
 import { usePoll } from "../../poll.js";
 import { rowHref } from "../../route.js";
 import { html } from "../../ui/html.js";
@@ -10,6 +10,10 @@ import { Outcome, Table } from "../../ui/table.js";
 
 const FIRST_ROWS = 8;
 
+const METRICS = { mae: "MAE", rmse: "RMSE", bias: "Bias", accuracy: "Accuracy", log_loss: "Log loss", roc_auc: "ROC AUC", average_precision: "Average precision", precision: "Precision", recall: "Recall", brier: "Brier score" };
+
+const fourDigits = new Intl.NumberFormat("en-US", { maximumSignificantDigits: 4 });
+const signed = new Intl.NumberFormat("en-US", { maximumSignificantDigits: 3, signDisplay: "exceptZero" });
 const amount = new Intl.NumberFormat("en-US", { maximumFractionDigits: 2 });
 
 export function Comparison({ binding: { name, spec, status } }) {
@@ -27,8 +31,24 @@ export function Report({ map, noun, report, children }) {
   return html`
     <${Warnings} of=${[...report.warnings, ...[report.baseline.error, report.candidate.error].filter(Boolean)]} />
     ${report.rows > 0 ? html`<${Figures} noun=${noun} ...${report} />` : html`<${Empty}>No ${noun} has been compared yet.<//>`}
+    ${report.quality?.metrics.length > 0 && html`<${Metrics} ...${report.quality} />`}
     ${children}
     ${report.changed_rows.length > 0 && html`<${ChangedRows} map=${map} rows=${report.changed_rows} total=${report.changed} />`}`;
+}
+
+/** The scores of both revisions against the label. */
+function Metrics({ labelled, metrics }) {
+  const shown = (format, value) => (value == null ? UNKNOWN : format.format(value));
+  const columns = [
+    { title: "Metric", cell: ({ metric }) => METRICS[metric] ?? metric },
+    { title: "Stable", kind: "number", cell: ({ baseline }) => shown(fourDigits, baseline) },
+    { title: "Candidate", kind: "number", cell: ({ candidate }) => shown(fourDigits, candidate) },
+    { title: "Difference", kind: "number", cell: ({ difference }) => shown(signed, difference) },
+    { title: "95 % interval", kind: "number", cell: ({ low, high }) => (low == null ? UNKNOWN : `${signed.format(low)} to ${signed.format(high)}`) },
+  ];
+  return html`
+    <h3>Quality of the scores on ${plural(labelled, "labelled row")}</h3>
+    <${Table} label="Quality of the scores" columns=${columns} rows=${metrics} />`;
 }
 
 function ChangedRows({ map, rows, total }) {

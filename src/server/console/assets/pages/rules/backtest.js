@@ -1,4 +1,4 @@
-// A draft compared with the stable revision on stored rows.
+// A draft or a candidate compared with the stable revision on stored rows.
 
 import { useState } from "preact/hooks";
 import { get, path, post } from "../../api.js";
@@ -14,12 +14,15 @@ import { Outcome, Table } from "../../ui/table.js";
 import { Report } from "../models/comparison.js";
 import { limitsOf } from "../models/rollout.js";
 
-/** `file` is the draft, or null while it has errors. `change` is the number of the pending change that it comes from, if any. */
-export function Backtest({ map, binding: { name: binding, spec }, file, change }) {
+/** `file` is the draft, or null while it has errors. `change` is the number of the pending change that it comes from, if any.
+ * With `candidate`, the number of the binding's candidate, that is tested instead of a draft. */
+export function Backtest({ map, binding: { name: binding, spec }, file, change, candidate }) {
   const label = map.labels.find(({ type }) => type === "bool");
   const sums = map.notable.filter(({ type }) => isNumeric(type));
-  const [last, setLast] = useStored(change ? `backtest-of-change.${change}.${binding}` : `backtest.${binding}`);
-  const [options, setOptions] = useState(last?.options ?? { where: "", label: label ? `${identifier(label.name)} IS TRUE` : "", sum: sums.find(({ type }) => isFloat(type))?.name ?? "" });
+  const [storedAs, tested] = candidate ? [`backtest-of-candidate.${candidate}`, "candidate"] : change ? [`backtest-of-change.${change}`, `proposed revision of ${binding}`] : ["backtest", "draft"];
+  const [last, setLast] = useStored(`${storedAs}.${binding}`);
+  const firstLabel = label ? `${identifier(label.name)} IS TRUE` : candidate ? identifier(map.labels[0].name) : "";
+  const [options, setOptions] = useState(last?.options ?? { where: "", label: firstLabel, sum: (spec.decision && sums.find(({ type }) => isFloat(type))?.name) ?? "" });
   const [{ isStarting, error }, setState] = useState({});
   const given = { baseline: "stable", ...Object.fromEntries(Object.entries(options).filter(([, text]) => text.trim())) };
   const report = usePoll(last && ((signal) => get(path`jobs/${last.job}/report`, signal)), [last?.job]);
@@ -40,19 +43,19 @@ export function Backtest({ map, binding: { name: binding, spec }, file, change }
   const condition = (title, name, placeholder) => html`
     <label class="grow">${title}<input class="code" spellcheck=${false} autocomplete="off" placeholder=${placeholder} value=${options[name]} onInput=${(event) => setOptions({ ...options, [name]: event.target.value })} /></label>`;
   return html`
-    <${Card} title="Backtest" note=${`The ${change ? `proposed revision of ${binding}` : "draft"} and the stable revision decide the stored rows again. No row is changed.`}>
+    <${Card} title="Backtest" note=${`The ${tested} and the stable revision ${spec.decision ? "decide" : "score"} the stored rows again. No row is changed.`}>
       <form class="filters" onSubmit=${start}>
         ${condition("Rows", "where", "all, or a SQL condition")}
-        ${condition("Positive if", "label", "a SQL condition on a label")}
-        <${Choice} label="Sum of" value=${options.sum} options=${[["", "no column"], ...sums.map(({ name }) => name)]} onChange=${(sum) => setOptions({ ...options, sum })} />
-        <button class="primary" disabled=${!file} aria-disabled=${isRunning}>${isRunning ? "Running…" : "Run backtest"}</button>
+        ${condition("Label", "label", "a SQL condition, a number or a class")}
+        ${spec.decision && html`<${Choice} label="Sum of" value=${options.sum} options=${[["", "no column"], ...sums.map(({ name }) => name)]} onChange=${(sum) => setOptions({ ...options, sum })} />`}
+        <button class="primary" disabled=${!file && !candidate} aria-disabled=${isRunning}>${isRunning ? "Running…" : "Run backtest"}</button>
       </form>
       ${label && html`<small>With <code>${label.name} IS TRUE</code>, a row without a label is negative. With <code>${label.name}</code> alone, it is left out.</small>`}
       ${error && html`<${Problem} error=${error} />`}
       ${last && file && last.file !== file && report.data && html`<${Notice} tone="warn">This result is that of an earlier draft.<//>`}
       ${!last ? html`<${Empty}>No backtest has run yet.<//>` : html`
-        <${Loaded} poll=${report} tone="warn">${(data) => html`<${Report} map=${map.name} noun="row" report=${data}>${!last.options.where.trim() && html`<${BeyondGuard} spec=${spec} ...${data} />`}${data.quality && html`<${Quality} ...${data.quality} />`}<//>`}<//>`}
-      <${Command} text=${cli("binding backtest", [binding], { file: `${binding}.toml`, ...given })} />
+        <${Loaded} poll=${report} tone="warn">${(data) => html`<${Report} map=${map.name} noun="row" report=${data}>${!candidate && !last.options.where.trim() && html`<${BeyondGuard} spec=${spec} ...${data} />`}${data.quality?.task === "binary" && spec.decision && html`<${Quality} tested=${candidate ? "candidate" : "draft"} ...${data.quality} />`}<//>`}<//>`}
+      <${Command} text=${cli("binding backtest", [binding], { ...(!candidate && { file: `${binding}.toml` }), ...given })} />
     <//>`;
 }
 
@@ -74,10 +77,10 @@ function BeyondGuard({ spec, changed, compared, decisions }) {
     ${outcomes.length > 0 && warn(`the rows of an outcome change by more than a factor of ${maxRatio}, as those of ${outcomes.join(" and ")} do`, html`a higher <code>max_ratio</code>; an outcome that is new or abolished must be in <code>exempt</code>`)}`;
 }
 
-function Quality({ labelled, positives, unlabelled, outcomes }) {
+function Quality({ tested, labelled, positives, unlabelled, outcomes }) {
   const pairs = [...Map.groupBy(outcomes, ({ column, outcome }) => JSON.stringify([column, outcome])).values()];
   const both = (title, figure, format) =>
-    [["baseline", "stable"], ["candidate", "draft"]].map(([side, name]) => ({ title: `${title}, ${name}`, kind: "number", cell: (pair) => format(pair.find((one) => one.side === side)?.[figure]) }));
+    [["baseline", "stable"], ["candidate", tested]].map(([side, name]) => ({ title: `${title}, ${name}`, kind: "number", cell: (pair) => format(pair.find((one) => one.side === side)?.[figure]) }));
   const columns = [
     { title: "Outcome", cell: ([{ outcome }]) => html`<${Outcome} value=${outcome} />` },
     ...both("Rows", "rows", (rows) => count(rows ?? 0)),
