@@ -14,6 +14,7 @@ from ._async_grid import AsyncGrid, connect_async
 from ._async_map import AsyncMap
 from ._binding import AsyncBinding, Binding
 from ._comparison import Comparison, Quality
+from ._directories import Exported
 from ._explanation import Explanation, RowExplanation
 from ._grid import Grid, connect, local
 from ._map import Map
@@ -75,6 +76,7 @@ __all__ = [
     "Error",
     "Event",
     "Explanation",
+    "Exported",
     "ExportError",
     "Grid",
     "InvalidError",

@@ -13,6 +13,7 @@ from . import _label_columns, _schema, _scoring, _settings
 from ._async_map import AsyncMap
 from ._binding import AsyncBinding
 from ._comparison import Comparison, to_comparison
+from ._directories import Exported, apply_with_versions, export_to, fetch_to
 from ._explanation import Explanation
 from ._frames import Frame, NumpyFrame, listed, wrap
 from ._jobs import to_job
@@ -285,8 +286,15 @@ class AsyncGrid:
     async def apply(self, resources: Declared, *, dry_run: bool = False, force: bool = False) -> list[Applied]:
         """See `Grid.apply`."""
         files = [{"place": place, "text": text} for place, text in documents(resources)]
-        reply = await self._session.call("Apply", documents=files, dry_run=dry_run, force=force)
-        return [Applied(**each) for each in reply["applied"]]
+        return await apply_with_versions(self._session, resources, documents=files, dry_run=dry_run, force=force)
+
+    async def export(self, directory: File) -> Exported:
+        """See `Grid.export`."""
+        return await export_to(self._session, directory)
+
+    async def fetch_model(self, model: str, directory: File) -> list[Path]:
+        """See `Grid.fetch_model`."""
+        return await fetch_to(self._session, model, directory)
 
     async def get(self, kind: str, name: str) -> Resource:
         """See `Grid.get`."""

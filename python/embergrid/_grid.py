@@ -2,12 +2,14 @@
 
 from collections.abc import Mapping, Sequence
 from datetime import date
+from pathlib import Path
 from typing import Any, Literal
 
 from . import _settings
 from ._async_grid import AsyncGrid
 from ._binding import Binding
 from ._comparison import Comparison
+from ._directories import Exported
 from ._explanation import Explanation
 from ._map import Map
 from ._node import LocalNode
@@ -425,6 +427,7 @@ class Grid:
         Args:
             resources: Specs by kind and name; a resource or a list of them, as `get` and `resources` return them; or
                 the path of a file, or of a directory of `*.toml` and `*.json` files, of which hidden ones are skipped.
+                For the directory of an `export`, the models and processors that the cluster lacks are deployed first.
             dry_run: Checks everything and reports the outcomes, but changes nothing.
             force: Accepts a change after which a binding cannot be rolled back, or another version fills a
                 vector column; the conversion of a map with rows between state and events; and a source that reads
@@ -443,6 +446,38 @@ class Grid:
             grid.apply({"model": {"fraud": {"aliases": {"champion": 2}}}, "user": {"app": {"grants": ["write:pay*"]}}})
         """
         return complete(self._grid.apply(resources, dry_run=dry_run, force=force))
+
+    def export(self, directory: File) -> Exported:
+        """Writes the resources and the files of their models into a directory, from which `apply` makes another
+        cluster equal.
+
+        Versions are named by their content, not by their numbers. Rows, users, identity providers, backup schedules and
+        the values of secrets are not exported. An earlier export in the directory is replaced; other files are kept.
+
+        Raises:
+            DeniedError: The user lacks the grant `read` on a map that it sees, or `deploy` on a model.
+            ConflictError: A file that no export has written is in the way.
+            NotFoundError: The cluster has nothing to export.
+
+        Example::
+
+            production.apply(notebook.export("deliveries").directory)
+        """
+        return complete(self._grid.export(directory))
+
+    def fetch_model(self, model: str, directory: File) -> list[Path]:
+        """Writes the files of a deployed version into a directory, and returns their paths, the model file's first.
+
+        The others are its reference data, if it has any, and `manifest.toml`. The audit log records the call.
+
+        Args:
+            model: `name@1`, `name@alias`, or `name` for the highest version.
+
+        Raises:
+            DeniedError: The user lacks the grant `deploy` on the model.
+            ConflictError: The directory has one of the files already.
+        """
+        return complete(self._grid.fetch_model(model, directory))
 
     def get(self, kind: str, name: str) -> Resource:
         """A resource as a dict of `kind`, `name`, `spec` and `status`. Raises `NotFoundError` if there is none.

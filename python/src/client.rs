@@ -8,7 +8,8 @@ use std::{path::PathBuf, time::Duration};
 use bytes::Bytes;
 use embergrid_base::row::Column;
 use embergrid_client::{
-    Deployment, Kind, Options, Output, Result, Scalar, Schema, Tls, TokenSource, Values, resource::Json,
+    Deployment, Error, Kind, Options, Output, Result, Scalar, Schema, Tls, TokenSource, Values,
+    resource::Json,
 };
 use embergrid_types::SchemaId;
 use pyo3::prelude::*;
@@ -117,6 +118,31 @@ impl Client {
     fn call(&self, name: String, request: String) -> Call {
         let client = self.0.clone();
         Call::new(async move { client.call_json(&name, request).await })
+    }
+
+    /// Makes the call `Apply`, after deploying the versions that exports among `paths` have and the cluster
+    /// lacks. Gives the list of results as JSON.
+    fn apply(&self, request: String, paths: Vec<PathBuf>) -> Call {
+        let client = self.0.clone();
+        Call::new(async move {
+            let request = Json::parse_str(&request)
+                .map_err(|_| Error::invalid("an argument of `apply` has the wrong type"))?;
+            Ok(Json::of(&client.apply_with_versions(request, &paths).await?).to_string())
+        })
+    }
+
+    /// Gives the files that were written, those that were removed, and the notes.
+    fn export(&self, directory: PathBuf) -> Call {
+        let client = self.0.clone();
+        Call::new(async move {
+            let exported = client.export(&directory).await?;
+            Ok((exported.files, exported.removed, exported.notes))
+        })
+    }
+
+    fn fetch_model(&self, model: String, directory: PathBuf) -> Call {
+        let client = self.0.clone();
+        Call::new(async move { client.fetch_model(&model, &directory).await })
     }
 
     fn deploy_processor(&self, name: String, module: &[u8], alias: Option<String>) -> Call {

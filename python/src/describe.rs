@@ -157,6 +157,8 @@ impl From<Resource<ModelSpec, ModelStatus>> for ModelInfo {
             let outputs = version.outputs.into_iter().map(OutputInfo::from);
             (version.version, VersionInfo { inputs: inputs.collect(), outputs: outputs.collect() })
         });
-        ModelInfo { versions: versions.collect(), aliases: model.spec.aliases }
+        let aliases = model.spec.aliases.into_iter();
+        let aliases = aliases.filter_map(|(alias, version)| Some((alias, version.number()?)));
+        ModelInfo { versions: versions.collect(), aliases: aliases.collect() }
     }
 }

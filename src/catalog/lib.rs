@@ -121,7 +121,9 @@ pub use model::{
     blob::{Blob, VersionReference},
     manifest::{GoldenFile, InputFile, Manifest, OutputFile},
     output::{OutputRole, OutputSignature},
-    processing::{Activation, CropRounding, Extent, ImageFile, Interpolation, Pooling, Rewrite, TextFile},
+    processing::{
+        Activation, CropRounding, EmbeddedFile, Extent, ImageFile, Interpolation, Pooling, Rewrite, TextFile,
+    },
 };
 pub use resource::{
     change_set::{ChangeSet, Definition, MAX_APPLIED_RESOURCES},

@@ -213,6 +213,9 @@ impl Catalog {
         let model = self.model(&reference.name)?;
         match &reference.target {
             Target::Version(version) => model.version(&reference.name, *version),
+            Target::Content(content) => {
+                model.version(&reference.name, self.model_version_with(&reference.name, *content, None)?)
+            }
             Target::Alias(alias) => {
                 let version = model.aliases.get(alias).ok_or_else(|| {
                     missing("alias", alias, model.aliases.keys())

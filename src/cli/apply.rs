@@ -1,7 +1,7 @@
 //! `embergrid apply`: creates or updates resources (maps, bindings, users and so on) from files.
 //!
 //! The command only collects the texts. It sends them in one request, so that the cluster can check and apply
-//! them together, and prints the outcome for each resource.
+//! them together, and prints the outcome for each resource. The SDK deploys the models of an export.
 
 use std::{
     collections::BTreeMap,
@@ -15,6 +15,7 @@ use embergrid_api::{
     admin,
     resource::{Applied, Outcome, ResourceFile},
 };
+use embergrid_client::holds_exported_versions;
 use embergrid_row_files::unreadable;
 use embergrid_types::{Error, MAX_DOCUMENT_BYTES};
 
@@ -33,7 +34,8 @@ use crate::{command_env::CommandEnv, failure::Result, output::Output};
 #[command(after_help = "Example:\n  embergrid apply -f grid.toml --dry-run")]
 pub(super) struct Apply {
     /// A TOML or JSON file, a directory, or `-` for stdin. Repeat it for more. Of a directory, `*.toml` and
-    /// `*.json` are read, without hidden files and subdirectories.
+    /// `*.json` are read, without hidden files and subdirectories. If it is that of an `embergrid export`,
+    /// the versions of its models and processors that the cluster lacks are deployed first.
     #[arg(short, long = "file", value_name = "FILE_OR_DIRECTORY", required = true)]
     files: Vec<PathBuf>,
     /// Check everything and print the differences and the first rows of new or changed sources, but change
@@ -68,7 +70,7 @@ impl Apply {
             drop: self.drop.clone(),
             ..Default::default()
         };
-        let applied = env.connect().await?.call(request).await?.applied;
+        let applied = env.connect().await?.apply_with_versions(request, &self.files).await?;
 
         let mut lines: Vec<String> = applied.iter().flat_map(|applied| self.lines(applied)).collect();
         if self.dry_run {
@@ -103,7 +105,7 @@ fn files_at(path: &Path, output: Output) -> embergrid_types::Result<Vec<PathBuf>
     entries.retain(|entry| !is_hidden(entry));
     entries.sort();
 
-    for directory in entries.iter().filter(|entry| entry.is_dir()) {
+    for directory in entries.iter().filter(|entry| entry.is_dir() && !holds_exported_versions(entry)) {
         output
             .note(format_args!("skipped the subdirectory `{}`: it needs its own `-f`", directory.display()));
     }

@@ -24,6 +24,7 @@ mod demo;
 mod execute;
 mod expect;
 mod explanation;
+mod export;
 mod failure;
 mod figures;
 mod get;
@@ -122,6 +123,7 @@ enum Command {
     Init(init::Init),
     Apply(apply::Apply),
     Get(get::Get),
+    Export(export::Export),
     Delete(delete::Delete),
     Map(map::Map),
     Sql(sql::Sql),
@@ -187,6 +189,7 @@ impl Command {
             Command::Node(command) => command.run(env),
             Command::Apply(command) => env.block_on(command.run(env)),
             Command::Get(command) => env.block_on(command.run(env)),
+            Command::Export(command) => env.block_on(command.run(env)),
             Command::Delete(command) => env.block_on(command.run(env)),
             Command::Map(command) => env.block_on(command.run(env)),
             Command::Sql(command) => env.block_on(command.run(env)),

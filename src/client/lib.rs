@@ -21,6 +21,7 @@
 //! - Score without storing: [`Map::predict`], [`Client::predict`].
 //! - Explain a score: [`Map::explain`], [`Client::explain`].
 //! - Score stored rows: [`Client::start_job`].
+//! - Copy the definitions and models to another cluster: [`Client::export`], [`Client::apply_with_versions`].
 //! - Define resources, roll out models, run the cluster: [`Client::call`] with a request of [`admin`].
 //!
 //! # Deploying a model
@@ -57,6 +58,7 @@ mod description;
 mod discovery;
 mod encode;
 mod explain;
+mod export;
 mod jobs;
 mod key;
 mod load;
@@ -101,6 +103,7 @@ pub use embergrid_base::{
 pub use embergrid_types::{
     AccessToken, Backoff, Class, Error, Key, KeyKind, RemovalCause, Result, RowVersion, TimeUnit, Timestamp,
 };
+pub use export::{Exported, holds_exported_versions};
 pub use key::IntoKey;
 pub use load::{LoadAnswer, LoadValue, Loaded, Loader, Updated};
 pub use map::Map;

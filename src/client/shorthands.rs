@@ -11,10 +11,10 @@ use embergrid_api::{
 use embergrid_types::{Class, Result, Timestamp};
 
 use super::{Client, Description, channel};
-use crate::wire::v1::{self, deploy_request::Part};
-
-/// Files are uploaded in chunks of this size.
-const CHUNK_BYTES: usize = 1 << 20;
+use crate::wire::{
+    file_pieces,
+    v1::{self, deploy_request::Part},
+};
 
 /// A model version to upload: the files of its directory.
 #[derive(Clone, Debug, Default)]
@@ -41,6 +41,14 @@ pub struct Deployment {
     pub reference: Option<String>,
     /// Deploys even if those rows are too few or unfit; the reply says so.
     pub is_reference_optional: bool,
+}
+
+/// The purpose of uploading a model.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Upload {
+    Deploy,
+    /// One node loads and describes the model, and nothing is deployed.
+    DryRun,
 }
 
 impl Client {
@@ -86,7 +94,12 @@ impl Client {
     /// The call is safe to repeat. Without a version number, an upload that is the same as the latest version
     /// adds none: the reply names that version, and `is_new` is false.
     pub async fn deploy(&self, model: Deployment) -> Result<v1::DeployReply> {
+        self.upload(model, Upload::Deploy).await
+    }
+
+    pub(super) async fn upload(&self, model: Deployment, purpose: Upload) -> Result<v1::DeployReply> {
         let head = v1::DeployHead {
+            dry_run: purpose == Upload::DryRun,
             name: model.name,
             version: model.version,
             trained_until_ms: model.trained_until.map(|until| until.0),
@@ -102,7 +115,8 @@ impl Client {
         let deployed = self.call_once(|channel| {
             let head = std::iter::once(Part::Head(head.clone()));
             let files = model.files.clone();
-            let chunks = files.into_iter().flat_map(|(path, content)| chunks(path, content));
+            let chunks =
+                files.into_iter().flat_map(|(path, content)| file_pieces(path, content)).map(Part::File);
             let parts = head.chain(chunks).map(|part| v1::DeployRequest { part: Some(part) });
             async move { channel::admin(channel).deploy(tokio_stream::iter(parts)).await }
         });
@@ -181,13 +195,4 @@ impl Client {
     pub async fn status(&self, partitions: bool) -> Result<ClusterStatus> {
         self.call(Status { partitions }).await
     }
-}
-
-/// Splits a file into chunks. An empty file is one empty chunk.
-fn chunks(path: String, content: Bytes) -> impl Iterator<Item = Part> {
-    let starts = (0..content.len().max(1)).step_by(CHUNK_BYTES);
-    starts.map(move |start| {
-        let end = content.len().min(start + CHUNK_BYTES);
-        Part::File(v1::FilePiece { path: path.clone(), data: content.slice(start..end) })
-    })
 }

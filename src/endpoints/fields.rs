@@ -46,7 +46,7 @@ impl Fields {
         let most = SHORT_BYTES
             + match name {
                 // Escapes may double the length of a text.
-                "documents" | "file" => 2 * MAX_DOCUMENT_BYTES,
+                "documents" | "file" | "assumed" => 2 * MAX_DOCUMENT_BYTES,
                 // Base64 takes four characters for three bytes.
                 "module" => MAX_MODULE_BYTES / 3 * 4,
                 _ => 0,

@@ -57,6 +57,7 @@ pub use self::{
     batch::{Batch, BatchBuilder, Element, ElementResult},
     encoding::{bounded_json, parameters::bind_encoded, row_json, rows},
     flow_control::{limits::Limits, offload},
+    models::fetch::Fetched,
     models::inference,
     peers::gather,
     pipeline::{ANSWER_BYTES, Done, WriteOptions, idempotency::IdempotencyKey},

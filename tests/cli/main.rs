@@ -15,6 +15,7 @@ mod context;
 mod correct;
 mod decisions;
 mod demo;
+mod directory;
 mod drain;
 mod drift;
 mod erase;

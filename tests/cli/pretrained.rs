@@ -27,14 +27,14 @@ fn assert_close(given: &Value, expected: &Value) {
 }
 
 /// Runs `init` on rows in `dir`, and returns the commands that it prints. The version is `dir/out/MODEL/1`.
-fn init(node: &Node, dir: &Path, model: &str, (file, rows): (&str, &str)) -> Vec<String> {
+pub(crate) fn init(node: &Node, dir: &Path, model: &str, (file, rows): (&str, &str)) -> Vec<String> {
     let [path, out] = [file, "out"].map(|name| dir.join(name).display().to_string());
     fs::write(&path, rows).expect("the rows");
     let written = node.run(&["init", &format!("{FIXTURES}/{model}"), "--rows", &path, "--out", &out]).json();
     Vec::deserialize(&written["commands"]).expect("commands")
 }
 
-fn follow(node: &Node, commands: &[String]) {
+pub(crate) fn follow(node: &Node, commands: &[String]) {
     for command in commands {
         node.run(&Vec::from_iter(command.split(' ').skip(1))).json();
     }

@@ -185,7 +185,7 @@ async fn a_broken_model_changes_nothing() {
     assert_eq!(error.class, Class::Invalid, "{error}");
     assert!(client.models().await.unwrap().is_empty());
     assert_eq!(client.deploy(model()).await.unwrap().version, 1);
-    assert_eq!(client.model("breast-cancer").await.unwrap().spec.aliases.get("champion"), Some(&1));
+    assert_eq!(client.model("breast-cancer").await.unwrap().spec.aliases["champion"].number(), Some(1));
     node.stop().await;
 }
 

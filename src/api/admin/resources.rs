@@ -5,6 +5,7 @@
 //! definition) and a *status* (what the cluster reports). The same four calls apply, get, list and delete all
 //! kinds. `table.rs` gives each request its reply, its grants and its HTTP route.
 
+use embergrid_types::Digest;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -37,6 +38,31 @@ pub struct Apply {
     /// The one resource that the documents must define.
     #[schemars(skip)]
     pub target: Option<Target>,
+    /// Versions that a dry run takes as deployed, in this order. A client that applies a directory checks its
+    /// resources with them before it deploys any.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(skip)]
+    pub assumed: Vec<AssumedVersion>,
+}
+
+/// A version that is not deployed, but that a dry run of an [`Apply`] may refer to.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+pub enum AssumedVersion {
+    /// A version of a model.
+    Model {
+        /// The description that a dry run of its deploy has returned.
+        description: String,
+    },
+    /// A version of an entry processor.
+    Processor {
+        /// The processor's name.
+        name: String,
+        /// The digest of the module.
+        digest: Digest,
+        /// The size of the module.
+        bytes: u64,
+    },
 }
 
 /// The result of an apply.

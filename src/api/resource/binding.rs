@@ -24,6 +24,7 @@ use super::{
     model::check_alias,
     reasons::ReasonsSpec,
     rollout::{CandidateStatus, RolloutSpec},
+    version::ContentName,
 };
 
 /// The longest scoring deadline, in milliseconds.
@@ -36,8 +37,8 @@ pub const MAX_DEADLINE_MS: u64 = 60_000;
 pub struct BindingSpec {
     /// The map that it scores.
     pub map: String,
-    /// The model: `name@alias` follows the alias, `name@1` stays with that version. A binding with a decision
-    /// needs none.
+    /// The model: `name@alias` follows the alias, `name@1` stays with that version, and so does
+    /// `name@blake3:FINGERPRINT`. A binding with a decision needs none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
     pub model: Option<ModelReference>,
@@ -232,7 +233,7 @@ pub enum Nan {
     Reject,
 }
 
-/// A reference to a model version: `name@alias` or `name@1`.
+/// A reference to a model version: `name@alias`, `name@1` or `name@blake3:FINGERPRINT`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct ModelReference {
@@ -249,6 +250,8 @@ pub enum Target {
     Alias(String),
     /// A fixed version.
     Version(u32),
+    /// A fixed version, by its content. No stored binding has this: an apply replaces it with the number.
+    Content(ContentName),
 }
 
 impl FromStr for ModelReference {
@@ -264,6 +267,7 @@ impl FromStr for ModelReference {
 
         let target = match target.parse::<u32>() {
             Ok(version) => Target::Version(version),
+            Err(_) if target.contains(':') => Target::Content(target.parse()?),
             Err(_) => {
                 check_alias(target).map_err(|_| refuse())?;
                 Target::Alias(target.to_owned())
@@ -278,6 +282,7 @@ impl fmt::Display for ModelReference {
         match &self.target {
             Target::Alias(alias) => write!(f, "{}@{alias}", self.name),
             Target::Version(version) => write!(f, "{}@{version}", self.name),
+            Target::Content(content) => write!(f, "{}@{content}", self.name),
         }
     }
 }
@@ -370,11 +375,11 @@ malignant = "probabilities.malignant"
 
     #[test]
     fn a_reference_is_an_alias_or_a_number() {
-        for text in ["m@champion", "m@1", "m@v1"] {
+        for text in ["m@champion", "m@1", "m@v1", &format!("m@blake3:{}", "0f".repeat(32))] {
             assert_eq!(text.parse::<ModelReference>().unwrap().to_string(), text);
         }
         assert_eq!("m@7".parse::<ModelReference>().unwrap().target, Target::Version(7));
-        for text in ["m", "m@", "@1", "m@a b", "m@99999999999"] {
+        for text in ["m", "m@", "@1", "m@a b", "m@99999999999", "m@blake3:0f"] {
             assert!(text.parse::<ModelReference>().is_err(), "{text}");
         }
     }

@@ -35,6 +35,7 @@ pub mod source;
 mod tree;
 pub mod user;
 pub mod verify;
+pub mod version;
 pub mod warning;
 
 use embergrid_types::Result;
@@ -46,7 +47,7 @@ pub use self::{
     diff::diff,
     file::{Declaration, Named, ResourceFile, SpecError, Syntax, Target, declarations, unknown_kind},
     json::Json,
-    print::{toml_file, toml_section},
+    print::{toml_document, toml_file, toml_section},
 };
 
 /// The spec of one kind of resource. It denies unknown fields, and omits those that are `None`.

@@ -10,17 +10,17 @@ use embergrid_types::{Error, Result, Timestamp, check_name};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::Spec;
+use super::{Spec, version::VersionName};
 
 /// The aliases of a model. Its versions are uploaded by `embergrid model deploy`, which also creates the
 /// model.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ModelSpec {
-    /// The version that each alias refers to. Bindings follow their alias. An alias that is left out stays as
-    /// it is.
+    /// The version that each alias refers to: its number, or `blake3:` and its fingerprint. Bindings follow
+    /// their alias. An alias that is left out stays as it is.
     #[serde(default)]
-    pub aliases: BTreeMap<String, u32>,
+    pub aliases: BTreeMap<String, VersionName>,
 }
 
 impl Spec for ModelSpec {
@@ -31,7 +31,7 @@ impl Spec for ModelSpec {
 impl ModelSpec {
     /// The spec that sets one alias, and leaves the others as they are.
     pub fn alias(alias: &str, version: u32) -> Self {
-        ModelSpec { aliases: [(alias.to_owned(), version)].into() }
+        ModelSpec { aliases: [(alias.to_owned(), VersionName::Number(version))].into() }
     }
 }
 
@@ -52,7 +52,7 @@ pub struct VersionStatus {
     /// The digest of the model file, in hexadecimal.
     pub digest: String,
     /// A digest of its file and its manifest's settings. It is equal for versions that differ only in their
-    /// number and reference rows.
+    /// number and reference rows, also in other clusters.
     pub fingerprint: String,
     /// The format: `onnx`, `xgboost` or `lightgbm`.
     pub kind: String,

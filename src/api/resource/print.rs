@@ -33,15 +33,24 @@ pub fn toml_section(header: &str, object: &Json) -> Result<String> {
     Ok(section(header, &object.parse()?))
 }
 
-/// Prints a table under `[header]`. Long or nested tables in it become sections of their own, which come
-/// last: in TOML, every key after a header belongs to that header's table.
+/// An object as a whole TOML file, whose keys are under no header.
+pub fn toml_document(object: &Json) -> Result<String> {
+    Ok(members("", &object.parse()?))
+}
+
 fn section(header: &str, table: &Tree) -> String {
-    let mut text = format!("[{header}]\n");
+    format!("[{header}]\n{}", members(&format!("{header}."), table))
+}
+
+/// Prints the members of a table, whose path is `prefix`. Long or nested tables in it become sections of
+/// their own, which come last: in TOML, every key after a header belongs to that header's table.
+fn members(prefix: &str, table: &Tree) -> String {
+    let mut text = String::new();
     let mut subsections = String::new();
     for (key, value) in table.members() {
         match value {
             Tree::Table(_) if !is_short(value) => {
-                subsections.push_str(&section(&format!("{header}.{key}"), value))
+                subsections.push_str(&section(&format!("{prefix}{key}"), value))
             }
             Tree::Array(elements) if !is_short(value) => {
                 let lines: String = elements.iter().map(|element| format!("  {element},\n")).collect();

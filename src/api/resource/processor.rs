@@ -9,7 +9,7 @@ use embergrid_types::{Error, Result};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::Spec;
+use super::{Spec, version::VersionName};
 
 /// The largest WebAssembly module of a processor, in bytes.
 pub const MAX_MODULE_BYTES: usize = 2 << 20;
@@ -21,9 +21,10 @@ pub const MAX_VALUE_BYTES: usize = 64 << 10;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ProcessorSpec {
-    /// The version that each alias refers to. An alias that is left out stays as it is.
+    /// The version that each alias refers to: its number, or `blake3:` and the digest of its module. An alias
+    /// that is left out stays as it is.
     #[serde(default)]
-    pub aliases: BTreeMap<String, u32>,
+    pub aliases: BTreeMap<String, VersionName>,
 }
 
 impl Spec for ProcessorSpec {

@@ -180,7 +180,7 @@ pub(super) fn in_rollout(candidate: &Candidate, consequence: &str) -> Error {
 fn resolve(catalog: &Catalog, model: &ModelReference) -> Result<Arc<ModelVersion>> {
     let number = match model.target {
         Target::Version(number) => Some(number),
-        Target::Alias(_) => None,
+        Target::Alias(_) | Target::Content(_) => None,
     };
     check_deployed(catalog, &model.name, number)?;
     catalog.resolve(model).cloned()

@@ -9,13 +9,16 @@ use embergrid_types::{Document, Error, Result, check_name};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    ElementKind, ModelKind, NullPolicy,
+    ElementKind, InputSignature, ModelKind, ModelVersion, NullPolicy,
     backend::BackendKind,
-    processing::{Activation, ImageFile, Pooling, Rewrite, TextFile},
+    output::{OutputRole, OutputSignature},
+    processing::{Activation, EmbeddedFile, ImageFile, Pooling, Rewrite, TextFile},
 };
 
 /// The present format of manifests.
 const FORMAT: u32 = 1;
+/// The longest `settings` of `[embedded]`, in bytes.
+const MAX_SETTINGS_BYTES: usize = 4_096;
 
 /// Describes the inputs and outputs of a model file.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -37,6 +40,12 @@ pub struct Manifest {
     /// models and `native` for the others.
     #[serde(default)]
     pub backend: Option<BackendKind>,
+    /// The file of reference data that was fetched with the model, beside the manifest.
+    #[serde(default)]
+    pub reference: Option<String>,
+    /// The steps that an earlier deploy has added to the model file.
+    #[serde(default)]
+    pub embedded: Option<EmbeddedFile>,
     /// The tokenizer of a model that reads texts.
     #[serde(default)]
     pub text: Option<TextFile>,
@@ -101,7 +110,34 @@ pub struct OutputFile {
     pub activation: Option<Activation>,
 }
 
+impl InputFile {
+    fn of(input: &InputSignature) -> Self {
+        // A signature has no shape for one dimension. If that is open in the graph, it follows from the
+        // number of features, unless one of them is a vector.
+        let has_vector = input.width != input.features.len();
+        let shape =
+            if input.shape.is_empty() && has_vector { vec![input.width] } else { input.shape.clone() };
+        InputFile {
+            name: input.name.clone(),
+            kind: input.kind,
+            features: input.features.clone(),
+            shape,
+            null: input.null,
+            missing: input.missing.clone(),
+        }
+    }
+}
+
 impl OutputFile {
+    fn of(output: &OutputSignature) -> Self {
+        // The positions in an embedding are not worth listing. Classes are, even if they are numbers.
+        let has_labels = output.role == OutputRole::Probabilities
+            || output.negative_class.is_some()
+            || !output.is_numbered();
+        let labels = if has_labels { output.labels().map(str::to_owned).collect() } else { Vec::new() };
+        OutputFile { name: output.name.clone(), labels, ..OutputFile::default() }
+    }
+
     /// Whether `embedding` replaces it.
     pub fn is_embedding(&self) -> bool {
         self.pooling.is_some() || self.normalize
@@ -140,12 +176,36 @@ impl Manifest {
             file: file.to_owned(),
             kind,
             backend: None,
+            reference: None,
+            embedded: None,
             text: None,
             image: None,
             inputs: Vec::new(),
             outputs: Vec::new(),
             golden: None,
             training: Training::default(),
+        }
+    }
+
+    /// The manifest with which `content`, the stored file of a version, is deployed again under the same
+    /// fingerprint. It has no version number, and no golden samples, which a cluster does not keep.
+    pub fn of(version: &ModelVersion, content: &[u8]) -> Self {
+        // XGBoost tells its two formats apart by the extension. Both begin with `{`, which in UBJ is followed
+        // by a letter: the type of the first key's length.
+        let file = match version.kind {
+            ModelKind::Onnx => "model.onnx",
+            ModelKind::Xgboost if content.get(1).is_some_and(u8::is_ascii_alphabetic) => "model.ubj",
+            ModelKind::Xgboost => "model.json",
+            ModelKind::Lightgbm => "model.txt",
+        };
+        Manifest {
+            backend: version.backend,
+            reference: version.reference.map(|_| "reference.bin".to_owned()),
+            embedded: EmbeddedFile::of(&version.rewrite),
+            inputs: version.inputs.iter().map(InputFile::of).collect(),
+            outputs: version.outputs.iter().map(OutputFile::of).collect(),
+            training: version.training.clone(),
+            ..Manifest::new(&version.name, file, version.kind)
         }
     }
 
@@ -168,8 +228,26 @@ impl Manifest {
         Rewrite::of(self)
     }
 
+    /// The steps that the deployed file has: those that it adds, or those that an earlier deploy has added.
+    pub fn deployed_steps(&self) -> Rewrite {
+        match &self.embedded {
+            Some(embedded) => embedded.rewrite(),
+            None => self.rewrite(),
+        }
+    }
+
     /// Checks that the settings for pre- and postprocessing fit the model's format and each other.
     fn check_rewrite(&self) -> Result<()> {
+        if let Some(embedded) = &self.embedded {
+            if self.rewrite() != Rewrite::None {
+                return Err(Error::invalid("a file with [embedded] steps cannot get further ones")
+                    .hint("add them to the manifest of the original file"));
+            }
+            if embedded.settings.len() > MAX_SETTINGS_BYTES {
+                let message = format!("[embedded]: `settings` has more than {MAX_SETTINGS_BYTES} bytes");
+                return Err(Error::invalid(message));
+            }
+        }
         if self.rewrite() != Rewrite::None && self.kind != ModelKind::Onnx {
             return Err(Error::invalid(
                 "[text], [image], `pooling`, `normalize` and `activation` need kind = \"onnx\"",
@@ -205,6 +283,9 @@ impl Manifest {
             return Err(Error::invalid("version = 0: versions count from 1"));
         }
         check_beside("file", &self.file)?;
+        if let Some(reference) = &self.reference {
+            check_beside("the reference data", reference)?;
+        }
         self.check_rewrite()?;
         self.training.check()?;
 

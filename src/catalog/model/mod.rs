@@ -4,10 +4,12 @@
 //!   it that adds steps before and after the model, such as a tokenizer.
 //! - [`output`] describes the outputs of a version, and [`backend`] names the backend that runs it.
 //! - [`differences`] compares two versions for the user.
+//! - [`content`] finds the version that a file names by its fingerprint.
 //! - [`blob`] refers to the files themselves, which are stored outside the catalog.
 
 pub(crate) mod backend;
 pub(crate) mod blob;
+mod content;
 mod differences;
 pub(crate) mod manifest;
 pub(crate) mod output;

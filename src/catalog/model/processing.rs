@@ -98,6 +98,29 @@ impl fmt::Display for Extent {
     }
 }
 
+/// The section `[embedded]`, which a fetched model has in place of the settings that added steps to its
+/// graph: the file has those steps already.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct EmbeddedFile {
+    /// The settings of the steps, as `model show` lists them.
+    pub settings: String,
+    /// Whether the graph tokenizes texts or decodes images.
+    pub preprocesses: bool,
+}
+
+impl EmbeddedFile {
+    pub(super) fn of(rewrite: &Rewrite) -> Option<EmbeddedFile> {
+        let settings = rewrite.settings()?.to_owned();
+        Some(EmbeddedFile { settings, preprocesses: matches!(rewrite, Rewrite::Inputs(_)) })
+    }
+
+    pub(super) fn rewrite(&self) -> Rewrite {
+        let settings = self.settings.clone();
+        if self.preprocesses { Rewrite::Inputs(settings) } else { Rewrite::Outputs(settings) }
+    }
+}
+
 /// The section `[text]`: a tokenizer fills the graph's inputs `input_ids`, `attention_mask` and
 /// `token_type_ids`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -110,6 +110,7 @@ impl Kind for BindingSpec {
     }
 
     fn apply(catalog: &mut Catalog, spec: Self, definition: &Definition, set: &ChangeSet) -> Result<()> {
+        let spec = catalog.with_version_number(&definition.name, spec)?;
         let dropped = set.consent(&spec.map).dropped;
         bindings::apply(catalog, BindingFile { name: definition.name.clone(), spec }, dropped)
     }

@@ -15,7 +15,7 @@ use embergrid_types::{Result, Timestamp};
 use super::{
     change_set::{ChangeSet, Definition},
     kind::{Kind, KindInfo, Need},
-    versions::{Versions, alias_list, check_aliases},
+    versions::{Versions, alias_list, check_aliases, declared, numbered},
 };
 use crate::{
     access::user::Action,
@@ -47,7 +47,7 @@ impl Kind for ModelSpec {
     }
 
     fn spec(model: &Model) -> Self {
-        ModelSpec { aliases: model.aliases().clone() }
+        ModelSpec { aliases: declared(model.aliases()) }
     }
 
     fn status(_: &Catalog, model: &Model, _: Timestamp) -> ModelStatus {
@@ -68,7 +68,11 @@ impl Kind for ModelSpec {
     }
 
     fn apply(catalog: &mut Catalog, spec: Self, definition: &Definition, _: &ChangeSet) -> Result<()> {
-        models::set_aliases(catalog, &definition.name, &spec.aliases)
+        let name = &definition.name;
+        let present = catalog.models().get(name).map(|model| model.aliases());
+        let find = |content, preferred| catalog.model_version_with(name, content, preferred);
+        let aliases = numbered(spec.aliases, present, find)?;
+        models::set_aliases(catalog, name, &aliases)
     }
 
     /// Bindings, which score a map's rows with a model, follow their aliases only after the whole set is

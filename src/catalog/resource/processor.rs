@@ -14,7 +14,7 @@ use embergrid_types::{Result, Timestamp};
 use super::{
     change_set::{ChangeSet, Definition},
     kind::{Kind, KindInfo, Need},
-    versions::{Versions, alias_list, check_aliases},
+    versions::{Versions, alias_list, check_aliases, declared, numbered},
 };
 use crate::{
     access::user::Action,
@@ -45,7 +45,7 @@ impl Kind for ProcessorSpec {
     }
 
     fn spec(processor: &Processor) -> Self {
-        ProcessorSpec { aliases: processor.aliases.clone() }
+        ProcessorSpec { aliases: declared(&processor.aliases) }
     }
 
     fn status(_: &Catalog, processor: &Processor, _: Timestamp) -> ProcessorStatus {
@@ -70,7 +70,11 @@ impl Kind for ProcessorSpec {
     }
 
     fn apply(catalog: &mut Catalog, spec: Self, definition: &Definition, _: &ChangeSet) -> Result<()> {
-        processors::set_aliases(catalog, &definition.name, &spec.aliases)
+        let name = &definition.name;
+        let present = catalog.processors().0.get(name).map(|processor| &processor.aliases);
+        let find = |content, preferred| catalog.processor_version_with(name, content, preferred);
+        let aliases = numbered(spec.aliases, present, find)?;
+        processors::set_aliases(catalog, name, &aliases)
     }
 
     fn delete(catalog: &mut Catalog, name: &str) -> Result<()> {

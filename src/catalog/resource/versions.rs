@@ -3,10 +3,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use embergrid_api::resource::{SpecError, model::check_alias};
+use embergrid_api::resource::{
+    SpecError,
+    model::check_alias,
+    version::{ContentName, VersionName},
+};
+use embergrid_types::Error;
 
 /// The version that each alias names.
 type Aliases = BTreeMap<String, u32>;
+/// The aliases of a spec, which may name their versions by content.
+type DeclaredAliases = BTreeMap<String, VersionName>;
 
 /// The version numbers and aliases of one resource.
 #[derive(Default)]
@@ -32,13 +39,36 @@ impl Versions {
     }
 }
 
+/// Stored aliases, as a spec has them.
+pub(super) fn declared(aliases: &Aliases) -> DeclaredAliases {
+    aliases.iter().map(|(alias, number)| (alias.clone(), VersionName::Number(*number))).collect()
+}
+
+/// Replaces the content names in a spec's aliases with numbers. `find` gets a content name, and the version
+/// that its alias names at `present`.
+pub(super) fn numbered(
+    aliases: DeclaredAliases,
+    present: Option<&Aliases>,
+    find: impl Fn(ContentName, Option<u32>) -> Result<u32, Error>,
+) -> Result<Aliases, Error> {
+    let mut numbered = Aliases::new();
+    for (alias, version) in aliases {
+        let number = match version {
+            VersionName::Number(number) => number,
+            VersionName::Content(content) => find(content, present.and_then(|all| all.get(&alias)).copied())?,
+        };
+        numbered.insert(alias, number);
+    }
+    Ok(numbered)
+}
+
 /// Checks that each alias has a valid name.
-pub(super) fn check_aliases(aliases: &Aliases) -> Result<(), SpecError> {
+pub(super) fn check_aliases(aliases: &DeclaredAliases) -> Result<(), SpecError> {
     aliases.keys().try_for_each(|alias| check_alias(alias).map_err(SpecError::at("aliases")))
 }
 
 /// Formats aliases for the audit log, such as `champion = 2, next = 3`. Returns `None` if there are none.
-pub(super) fn alias_list(aliases: &Aliases) -> Option<String> {
+pub(super) fn alias_list(aliases: &DeclaredAliases) -> Option<String> {
     let aliases: Vec<String> =
         aliases.iter().map(|(alias, version)| format!("{alias} = {version}")).collect();
     (!aliases.is_empty()).then(|| aliases.join(", "))

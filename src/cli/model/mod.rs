@@ -13,6 +13,7 @@ mod bench;
 mod contents;
 mod deploy;
 mod explain;
+mod fetch;
 mod input;
 mod list;
 mod local;
@@ -43,6 +44,7 @@ enum Command {
     Deploy(deploy::Deploy),
     List(list::List),
     Show(show::Show),
+    Fetch(fetch::Fetch),
     Alias(alias::Alias),
     Remove(remove::Remove),
     Explain(explain::Explain),
@@ -60,6 +62,7 @@ impl Model {
                 Some(file) => contents::show(file, command.backend, env),
                 None => env.block_on(command.run(env)),
             },
+            Command::Fetch(command) => env.block_on(command.run(env)),
             Command::Alias(command) => env.block_on(command.run(env)),
             Command::Remove(command) => env.block_on(command.run(env)),
             Command::Explain(command) => env.block_on(command.run(env)),

@@ -20,7 +20,7 @@ use embergrid_types::{Error, Result};
 use crate::{command_env::read_text, mlflow::MlflowModel};
 
 /// The manifest's name within a version's directory.
-pub(crate) const MANIFEST: &str = "manifest.toml";
+pub(crate) const MANIFEST: &str = embergrid_client::wire::MANIFEST_FILE;
 
 /// Reads a version directory, or a bare model file. The caller fills in the model's name and version.
 pub(super) fn read(path: &Path) -> Result<Deployment> {
@@ -46,6 +46,9 @@ pub(super) fn read(path: &Path) -> Result<Deployment> {
     let mut files = vec![(manifest.file.clone(), read_model(&path.join(&manifest.file))?.into())];
     if let Some(text) = &manifest.text {
         files.push((text.tokenizer.clone(), read_bytes(&path.join(&text.tokenizer))?));
+    }
+    if let Some(reference) = &manifest.reference {
+        files.push((reference.clone(), read_bytes(&path.join(reference))?));
     }
     for dir in manifest.golden.iter().flat_map(|golden| &golden.dirs) {
         read_samples(path, dir, &mut files)?;

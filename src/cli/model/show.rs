@@ -64,9 +64,14 @@ impl Show {
 fn retain_version(model: &mut Typed<ModelSpec>, reference: &ModelReference) -> embergrid_types::Result<()> {
     let wanted = match &reference.target {
         Target::Version(version) => Some(*version),
-        Target::Alias(alias) => model.spec.aliases.get(alias).copied(),
+        Target::Alias(alias) => model.spec.aliases.get(alias).and_then(|version| version.number()),
+        Target::Content(content) => {
+            let fingerprint = content.0.to_string();
+            let found = model.status.versions.iter().rfind(|status| status.fingerprint == fingerprint);
+            found.map(|status| status.version)
+        }
     };
-    model.spec.aliases.retain(|_, version| Some(*version) == wanted);
+    model.spec.aliases.retain(|_, version| version.number() == wanted);
     model.status.versions.retain(|status| Some(status.version) == wanted);
     if model.status.versions.is_empty() {
         let hint = format!("`embergrid model show {}` lists its versions and aliases", reference.name);

@@ -2,7 +2,7 @@
 //! (a WebAssembly module that runs on rows).
 
 use clap::Args;
-use embergrid_api::resource::processor::ProcessorSpec;
+use embergrid_api::resource::{processor::ProcessorSpec, version::VersionName};
 use serde_json::json;
 
 use crate::{command_env::CommandEnv, failure::Result};
@@ -22,7 +22,7 @@ pub(super) struct Alias {
 impl Alias {
     pub(super) async fn run(self, env: &CommandEnv) -> Result {
         let Alias { name, alias, version } = self;
-        let spec = ProcessorSpec { aliases: [(alias.clone(), version)].into() };
+        let spec = ProcessorSpec { aliases: [(alias.clone(), VersionName::Number(version))].into() };
         env.connect().await?.apply_spec(&name, &spec).await?;
 
         let object = json!({ "name": name, "alias": alias, "version": version });

@@ -19,8 +19,11 @@ impl List {
         let processors = env.connect().await?.list::<ProcessorSpec>().await?;
         for processor in &processors {
             for module in &processor.status.versions {
-                let aliases =
-                    processor.spec.aliases.iter().filter(|(_, version)| **version == module.version);
+                let aliases = processor
+                    .spec
+                    .aliases
+                    .iter()
+                    .filter(|(_, version)| version.number() == Some(module.version));
                 table.row([
                     processor.name.clone(),
                     module.version.to_string(),

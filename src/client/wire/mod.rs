@@ -12,6 +12,7 @@ mod raw;
 mod schema;
 mod traceparent;
 mod varint;
+mod version_files;
 
 /// The messages and services of `proto/embergrid/v1`, generated.
 #[allow(missing_docs, unreachable_pub, clippy::all)]
@@ -48,3 +49,4 @@ pub(crate) use schema::{column, key_kind};
 pub use schema::{present_schema, schema_chain};
 pub use traceparent::TraceParent;
 pub use varint::short_key;
+pub use version_files::{MANIFEST_FILE, MODULE_FILE, file_pieces};

@@ -128,6 +128,20 @@ impl Matrix {
         }
     }
 
+    /// Whether it has this type, and holds exactly `rows` rows of `columns` elements.
+    pub(crate) fn has_form(&self, kind: ElementKind, rows: usize, columns: usize) -> bool {
+        let (own_kind, elements) = match self {
+            Matrix::F32 { data, .. } => (ElementKind::F32, data.len()),
+            Matrix::F64 { data, .. } => (ElementKind::F64, data.len()),
+            Matrix::I64 { data, .. } => (ElementKind::I64, data.len()),
+            Matrix::I32 { data, .. } => (ElementKind::I32, data.len()),
+            Matrix::Bool { data, .. } => (ElementKind::Bool, data.len()),
+            Matrix::Str { data, .. } => (ElementKind::Str, data.len()),
+            Matrix::Bytes { data, .. } => (ElementKind::Bytes, data.len()),
+        };
+        own_kind == kind && self.columns() == columns && rows.checked_mul(columns) == Some(elements)
+    }
+
     /// All elements as numbers. Texts and images become NaN.
     pub fn numbers(&self) -> Vec<f64> {
         match self {

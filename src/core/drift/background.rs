@@ -5,6 +5,7 @@
 //! the reference data when a model is deployed.
 
 use embergrid_base::row::RowRef;
+use embergrid_catalog::InputSignature;
 use embergrid_types::{Key, Result};
 use serde::{Deserialize, Serialize};
 
@@ -49,6 +50,18 @@ impl Background {
         let means =
             means.iter().map(|input| input.iter().map(|mean| mean.sum / mean.count).collect()).collect();
         Ok(Background { rows: features, means })
+    }
+
+    /// Whether its rows and means have the types and the widths of these inputs of a model.
+    pub(super) fn fits(&self, inputs: &[InputSignature]) -> bool {
+        let Features { rows, inputs: matrices } = &self.rows;
+        if !(1..=ROWS).contains(rows) || matrices.len() != inputs.len() || self.means.len() != inputs.len() {
+            return false;
+        }
+
+        inputs.iter().zip(matrices).zip(&self.means).all(|((input, matrix), means)| {
+            matrix.has_form(input.kind, *rows, input.width) && means.len() == input.width
+        })
     }
 }
 

@@ -25,6 +25,8 @@ use crate::binding::Observation;
 
 /// The index of the bin for null.
 pub(super) const NULL: usize = 0;
+/// A bound on the edges of a histogram that is read from a file, far above those of a fitted one.
+const MAX_EDGES: usize = 4_096;
 /// The most categories that have a bin each.
 const MAX_REPEATED: usize = 250;
 /// The most categories that keep their bins in the PSI.
@@ -115,6 +117,20 @@ impl Bins {
             repeated: most_frequent(MAX_REPEATED, MIN_REPEATS),
             frequent: most_frequent(FREQUENT, MIN_FREQUENCY),
             known: (known.len() <= MAX_KNOWN).then_some(known),
+        }
+    }
+
+    /// Whether its edges or categories are in order, and not more than [`fit`](Self::fit) would choose.
+    pub(super) fn is_well_formed(&self) -> bool {
+        match self {
+            Bins::Quantiles { edges, deciles, .. } => {
+                edges.len().max(deciles.len()) <= MAX_EDGES && edges.is_sorted() && deciles.is_sorted()
+            }
+            Bins::Categories { repeated, frequent, .. } => {
+                repeated.len().max(frequent.len()) <= MAX_REPEATED
+                    && repeated.is_sorted()
+                    && frequent.is_sorted()
+            }
         }
     }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use embergrid_base::row::Kind;
 use embergrid_catalog::ModelVersion;
+use embergrid_types::{Error, Result, codec};
 use serde::{Deserialize, Serialize};
 
 use super::{Background, bins::Bins};
@@ -60,6 +61,15 @@ impl ReferenceHistogram {
         ReferenceHistogram { bins, counts, row_bins }
     }
 
+    /// Whether it counts exactly `rows` rows, each in one of its bins.
+    fn is_well_formed(&self, rows: usize) -> bool {
+        self.bins.is_well_formed()
+            && self.counts.len() == self.bins.count()
+            && self.row_bins.len() == rows
+            && self.row_bins.iter().all(|bin| usize::from(*bin) < self.counts.len())
+            && self.counts == self.weighted_counts(&vec![1.0; rows])
+    }
+
     /// The counts, given a weight for each row.
     pub(super) fn weighted_counts(&self, weights: &[f64]) -> Vec<f64> {
         let mut counts = vec![0.0; self.counts.len()];
@@ -98,6 +108,31 @@ impl Reference {
         let outputs = scores.map(|(index, plan)| (element(plan), histogram(first_score + index))).collect();
 
         Reference { rows: rows.len(), background: background.map(Arc::new), features, outputs }
+    }
+
+    /// Checks encoded reference data that a client has uploaded for a model version. Drift reports and
+    /// explanations index into it, and trust that it has the form that [`fit`](Self::fit) gives it.
+    ///
+    /// # Errors
+    /// `invalid` if it is damaged, or is that of a model with other inputs.
+    pub fn check(encoded: &[u8], model: &ModelVersion) -> Result<()> {
+        let is_valid = |reference: Reference| {
+            let features: usize = model.inputs.iter().map(|input| input.features.len()).sum();
+            let of_outputs = reference.outputs.iter().map(|(_, histogram)| histogram);
+            let mut histograms = reference.features.iter().chain(of_outputs);
+
+            reference.features.len() == features
+                && histograms.all(|histogram| histogram.is_well_formed(reference.rows))
+                && reference.background.as_ref().is_some_and(|background| background.fits(&model.inputs))
+        };
+
+        if codec::decode::<Reference>(encoded).is_ok_and(is_valid) {
+            return Ok(());
+        }
+        Err(Error::invalid("it is not reference data for this model").hint(
+            "`reference` in a manifest names a file that was fetched with the model; give rows with \
+             `--reference`",
+        ))
     }
 
     /// The histogram of a score. A vector has none.

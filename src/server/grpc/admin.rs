@@ -1,8 +1,8 @@
 //! The gRPC service `Admin`.
 //!
 //! Most administrative calls share the one method `Call`, which looks the call up by name and passes its
-//! request and reply as JSON. Only the description of a map, and the calls that stream files (deploy, backup
-//! and restore), have methods of their own.
+//! request and reply as JSON. Only the description of a map, and the calls that stream files (deploy, fetch,
+//! backup and restore), have methods of their own.
 
 use embergrid_api::admin::Effect;
 use embergrid_client::wire::{from_status, to_status, v1};
@@ -24,6 +24,7 @@ pub(super) fn methods() -> Methods {
         .unary("Call", |adapter, request| Box::pin(adapter.call(request)))
         .unary("DescribeMap", |adapter, request| Box::pin(adapter.describe_map(request)))
         .client_streaming("Deploy", |adapter, request| Box::pin(adapter.deploy(request)))
+        .server_streaming("Fetch", |adapter, request| Box::pin(adapter.fetch(request)))
         .server_streaming("Backup", |adapter, request| Box::pin(adapter.backup(request)))
         .client_streaming("Restore", |adapter, request| Box::pin(adapter.restore(request)))
 }
@@ -50,6 +51,11 @@ impl Adapter {
     async fn deploy(&self, request: Request<Streaming<v1::DeployRequest>>) -> Reply<v1::DeployReply> {
         let (caller, parts) = accept(request)?;
         self.reply(&caller, deploy::answer(&self.service, &caller, parts).await)
+    }
+
+    async fn fetch(&self, request: Request<v1::FetchRequest>) -> Reply<BoxStream<v1::FilePiece>> {
+        let (caller, request) = accept_read(request)?;
+        self.reply(&caller, deploy::fetch(&self.service, &caller, request).await.map(streaming))
     }
 
     async fn backup(&self, request: Request<v1::BackupRequest>) -> Reply<BoxStream<v1::BackupPiece>> {

@@ -1,13 +1,17 @@
-//! Deploys a version of a model over HTTP.
+//! Deploys a version of a model over HTTP, and returns the files of one that is deployed.
 //!
 //! The files arrive as a multipart form, and the options as query parameters. They are collected in memory,
 //! up to a limit, and handed to the deployment as one [`Package`].
 
 use std::collections::BTreeMap;
 
-use axum::{http::header::CONTENT_TYPE, response::Response};
+use axum::{
+    http::header::{CACHE_CONTROL, CONTENT_TYPE},
+    response::{IntoResponse, Response},
+};
 use bytes::Bytes;
 use embergrid_api::resource::model::Training;
+use embergrid_client::wire::MANIFEST_FILE;
 use embergrid_node::runtime::{Deployed, IncomingFiles, Package};
 use embergrid_types::{Error, Result, check_name};
 use futures_util::FutureExt;
@@ -15,10 +19,15 @@ use multer::{Constraints, Multipart, SizeLimit};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::{body::Binary, call::Call, encode::respond, parameter, route::Need};
+use super::{
+    body::Binary,
+    call::Call,
+    encode::respond,
+    parameter,
+    route::{BINARY, Need},
+};
 use crate::reference_file::take_reference;
 
-const MANIFEST: &str = "manifest.toml";
 const UPLOAD: &str = "send multipart/form-data, as `curl -F file=@manifest.toml -F file=@model.onnx` does";
 
 #[derive(JsonSchema)]
@@ -57,6 +66,13 @@ pub(super) async fn deploy(call: Call) -> Result<Response> {
     respond(&DeployedModel { name, version, is_new, digest, alias, nodes, inherited_from, changes, drift })
 }
 
+pub(super) async fn file(call: Call) -> Result<Response> {
+    let name = call.segment("file");
+    let mut fetched = call.service.fetch_model(&call.caller, call.segment("model"), Some(name)).await?;
+    let (_, content) = fetched.files.pop().ok_or_else(|| Error::internal("no file was fetched"))?;
+    Ok(([(CONTENT_TYPE, BINARY), (CACHE_CONTROL, "no-store")], content).into_response())
+}
+
 async fn package(call: &Call) -> Result<Package> {
     let version = call.parse(parameter::VERSION)?;
     let alias = call.text(parameter::ALIAS).map(str::to_owned);
@@ -70,12 +86,11 @@ async fn package(call: &Call) -> Result<Package> {
     // The reference rows are a sample against which drift is measured. Here they are never optional.
     let reference =
         call.text(parameter::REFERENCE).map(|path| take_reference(&mut files, path, false)).transpose()?;
-    let manifest = files.remove(MANIFEST).map(|bytes| String::from_utf8(bytes.into())).transpose();
-    let manifest = manifest.map_err(|error| Error::invalid(format!("{MANIFEST}: {error}")))?;
+    let manifest = files.remove(MANIFEST_FILE).map(|bytes| String::from_utf8(bytes.into())).transpose();
+    let manifest = manifest.map_err(|error| Error::invalid(format!("{MANIFEST_FILE}: {error}")))?;
     if manifest.is_none() && files.len() != 1 {
-        return Err(
-            Error::invalid(format!("the upload has {} files and no {MANIFEST}", files.len())).hint(UPLOAD)
-        );
+        return Err(Error::invalid(format!("the upload has {} files and no {MANIFEST_FILE}", files.len()))
+            .hint(UPLOAD));
     }
 
     // Without a manifest, the only file is the model. A manifest names the model's file itself.

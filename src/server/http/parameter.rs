@@ -133,6 +133,7 @@ pub(super) const SEGMENTS: &[(&str, &str)] = &[
     ("model", "The name of a model. To run it also `name@alias` or `name@1`; else the highest version runs."),
     ("version", "The number of a version, or an alias."),
     ("alias", "The name of an alias."),
+    ("file", "`manifest.toml`, or the name of a file that it names."),
     ("kind", "The kind of a resource."),
     ("name", "The name of a resource."),
 ];

@@ -237,6 +237,9 @@ fn deployed_models() -> Vec<Route> {
             .query(&[&VERSION, &ALIAS, &FORCE, &REFERENCE, &TRAINED_UNTIL])
             .takes_as::<models::Upload>("multipart/form-data")
             .gives::<models::DeployedModel>(200),
+        Route::new("GET model file", "/v1/models/{model}/files/{file}", Deploy, models::file)
+            .says("`manifest.toml` of a version such as `risk@2`, or a file that it names.")
+            .gives_as::<Binary>(200, BINARY),
         Route::new("PUT alias", "/v1/models/{model}/aliases/{alias}", Deploy, resources::put_alias)
             .says("Moves an alias, and the bindings that follow it.")
             .query(&[&FORCE])

@@ -3,7 +3,7 @@
 //! A *binding* ties a model to a map, whose rows it scores as they are written. Each of its definitions is a
 //! *revision*: the *stable* one serves, and a *candidate* is tried beside it.
 //!
-//! - [`versions`] deploys and removes the versions of a model.
+//! - [`versions`] deploys and removes the versions of a model, and [`fetch`] hands out their files.
 //! - [`inference`] runs and explains a model on request.
 //! - [`rollouts`] takes a binding's candidate through shadow and canary to promotion, and [`comparison`]
 //!   compares it with the stable revision.
@@ -13,6 +13,7 @@
 
 pub(crate) mod comparison;
 mod drift;
+pub(crate) mod fetch;
 pub(crate) mod guards;
 pub mod inference;
 pub(crate) mod revision_sweep;

@@ -71,6 +71,20 @@ impl Service {
         act.perform(work.boxed(), details).await
     }
 
+    /// A dry run of [`deploy`](Self::deploy), on this node only. Returns the version that it would add.
+    pub async fn describe_upload(
+        &self,
+        caller: &Caller,
+        name: &str,
+        upload: BoxFuture<'_, Result<Package>>,
+    ) -> Result<ModelVersion> {
+        let subject = format!("dry run of {}", shown_name(name));
+        let mut act = caller.begin("Admin/Deploy", Action::Deploy(name), &subject)?;
+        let described = async { self.grid.describe_package(upload.await?).await }.boxed().await;
+        act.end_rate_limited(described.as_ref().err());
+        described
+    }
+
     /// Adds each version's executor on this node to a model's status.
     pub(crate) fn observe_model(
         &self,

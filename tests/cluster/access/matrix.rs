@@ -126,9 +126,15 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
             v1::CallRequest { name: "Whoami".into(), json: String::new() }.encode_to_vec(),
             "users",
         ),
+        ("Admin/Fetch", fetch(v1::fetch_request::Version::Model(format!("{MODEL}@1"))), "deployer"),
+        ("Admin/Fetch", fetch(v1::fetch_request::Version::Processor(model())), "coder"),
         ("Admin/Backup", v1::BackupRequest::default().encode_to_vec(), "operator"),
         ("Admin/Restore", v1::RestoreRequest::default().encode_to_vec(), "operator"),
     ]
+}
+
+fn fetch(version: v1::fetch_request::Version) -> Vec<u8> {
+    v1::FetchRequest { version: Some(version) }.encode_to_vec()
 }
 
 /// Like [`table`], for the Open Inference Protocol.

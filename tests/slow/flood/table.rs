@@ -24,6 +24,7 @@ const PADDED: &str = "
     get_model_metadata get_model_config get_model_ready get_model_statistics get_version_metadata
     get_version_config get_version_ready get_version_statistics post_index post_load post_unload Grid/Remove
     Grid/GetFeatures Grid/Size Grid/Forget Grid/Predict Grid/Explain Grid/ExplainRow Grid/WatchTopology
+    get_model_file Admin/Fetch
     Admin/DescribeMap Admin/Restore GRPCInferenceService/ServerLive GRPCInferenceService/ServerReady
     GRPCInferenceService/ServerMetadata GRPCInferenceService/ModelReady GRPCInferenceService/ModelMetadata
     GRPCInferenceService/ModelConfig GRPCInferenceService/ModelStatistics GRPCInferenceService/RepositoryIndex

@@ -159,6 +159,25 @@ impl Grid {
             .hint("nothing was deployed; deploy again"))
     }
 
+    /// A dry run of a deploy: loads and tests a model on this node only, and keeps nothing. Returns the
+    /// version that a deploy would add.
+    pub async fn describe_package(&self, package: Package) -> Result<ModelVersion> {
+        if package.reference.is_some() {
+            return Err(
+                Error::invalid("a dry run of a deploy takes no reference rows").hint("leave them out")
+            );
+        }
+
+        let trained_until = package.trained_until;
+        let package = self.rewrite_model(package).await?;
+        let _one_at_a_time = self.inner.deploys.loading.lock().await;
+        let mut version = self.prepare_model(package).await?.version;
+        if let Some(until) = trained_until {
+            version.training.trained_until = Some(until.to_string());
+        }
+        Ok(version)
+    }
+
     /// Whether the model has used this version number. It waits briefly, because the leader may have refused
     /// a deploy for a version that this node has not seen yet.
     async fn is_version_taken(&self, model: &str, number: u32) -> bool {
@@ -225,7 +244,7 @@ impl Grid {
             if is_new && let Some(previous) = model.version_before(number) {
                 changes = changes_since(previous, &version, &model);
                 inherited_from = package.manifest.is_none().then_some(previous.version);
-                if drift.is_none() && previous.reference.is_some() {
+                if drift.is_none() && version.reference.is_none() && previous.reference.is_some() {
                     let previous = previous.version;
                     drift = Some(format!(
                         "no drift report: the reference of version {previous} is not inherited"
@@ -313,6 +332,19 @@ impl Grid {
     async fn try_model(&self, deploy: DeployId, package: Package) -> Result<ModelVersion> {
         let deploys = &self.inner.deploys;
         let _one_at_a_time = deploys.loading.lock().await;
+        let trial::Prepared { version, loaded, bytes, reference } = self.prepare_model(package).await?;
+
+        self.inner.control.blobs().put(bytes).await?;
+        if let Some(reference) = reference {
+            self.inner.control.blobs().put(reference).await?;
+        }
+        deploys.uploads.hold(deploy, version.load_key())?;
+        self.inner.shared.models.insert(version.load_key(), loaded);
+        Ok(version)
+    }
+
+    /// Loads and tests a model on this node. The caller holds [`Deploys::loading`].
+    async fn prepare_model(&self, package: Package) -> Result<trial::Prepared> {
         check_memory_to_load(self, package.bytes())?;
 
         let known = self.catalog().models().get(&package.name).cloned().unwrap_or_default();
@@ -322,13 +354,9 @@ impl Grid {
             trial::prepare(&package, &known, &engine, clock)
         })
         .await?;
-        let trial::Prepared { version, loaded, bytes } = prepared;
 
-        check_memory_to_keep(self, &version, &loaded.model)?;
-        self.inner.control.blobs().put(bytes).await?;
-        deploys.uploads.hold(deploy, version.load_key())?;
-        self.inner.shared.models.insert(version.load_key(), loaded);
-        Ok(version)
+        check_memory_to_keep(self, &prepared.version, &prepared.loaded.model)?;
+        Ok(prepared)
     }
 
     /// Asks every other node to load and test the model.

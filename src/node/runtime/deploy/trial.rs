@@ -5,7 +5,8 @@
 //! All of this blocks, so the deploy calls it on a blocking thread.
 
 use bytes::Bytes;
-use embergrid_catalog::{BackendKind, Manifest, ModelVersion};
+use embergrid_catalog::{BackendKind, Blob, Manifest, ModelVersion};
+use embergrid_core::drift::Reference;
 use embergrid_engine::{
     self, Format, Limits, Model,
     golden::{Sample, Tolerance, verify},
@@ -23,6 +24,8 @@ pub(super) struct Prepared {
     pub(super) version: ModelVersion,
     pub(super) loaded: Loaded,
     pub(super) bytes: Bytes,
+    /// The reference data that its manifest names.
+    pub(super) reference: Option<Bytes>,
 }
 
 /// The time limit for all golden samples together, in microseconds.
@@ -81,7 +84,8 @@ pub(super) fn prepare(
     let loaded = Loaded::new(model);
     loaded.measure(&signature.inputs, || clock.mono_us()).map_err(place)?;
 
-    let version = ModelVersion {
+    let reference_file = manifest.as_ref().and_then(|manifest| manifest.reference.clone());
+    let mut version = ModelVersion {
         name: package.name.clone(),
         version: number,
         digest,
@@ -90,12 +94,20 @@ pub(super) fn prepare(
         bytes: bytes.len() as u64,
         reference: None,
         has_tree_shap: loaded.model.has_tree_shap(),
-        rewrite: manifest.as_ref().map(Manifest::rewrite).unwrap_or_default(),
+        rewrite: manifest.as_ref().map(Manifest::deployed_steps).unwrap_or_default(),
         inputs: signature.inputs,
         outputs: signature.outputs,
         training: manifest.map(|manifest| manifest.training).unwrap_or_default(),
     };
-    Ok(Prepared { version, loaded, bytes })
+
+    let mut reference = None;
+    if let Some(file) = reference_file {
+        let content = uploaded(package, "the reference data", &file)?;
+        Reference::check(content, &version).map_err(|error| error.within(&file))?;
+        version.reference = Some(Blob { digest: Digest::of(content), bytes: content.len() as u64 });
+        reference = Some(content.clone());
+    }
+    Ok(Prepared { version, loaded, bytes, reference })
 }
 
 /// Parses the manifest of a package, if it has one.

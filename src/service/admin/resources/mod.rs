@@ -8,6 +8,7 @@
 //! Before an apply changes a map, [`backfill`] works out what that means for the stored rows, and [`trial`]
 //! tries the new definitions on them. An empty map that cannot change in place is left to [`recreation`].
 
+mod assumed;
 mod backfill;
 pub(crate) mod recreation;
 pub(crate) mod trial;
@@ -15,7 +16,7 @@ pub(crate) mod trial;
 use std::sync::Arc;
 
 use embergrid_api::{
-    admin::{AdminCall, AllApplied, Apply, Delete, Get, Leftovers, List, Resources},
+    admin::{AdminCall, AllApplied, Apply, AssumedVersion, Delete, Get, Leftovers, List, Resources},
     resource::{
         Applied, Json, Outcome, Resource, Spec, binding::BindingSpec, map::MapSpec, model::ModelSpec,
         provider::ProviderSpec, source::SourceSpec,
@@ -53,7 +54,10 @@ struct Preview {
 
 impl Handle<Apply> for Service {
     async fn handle(&self, cx: &mut Context, request: Apply) -> Result<AllApplied> {
-        let Apply { documents, dry_run, create_only, force, drop, target } = request;
+        let Apply { documents, dry_run, create_only, force, drop, target, assumed } = request;
+        if !dry_run && !assumed.is_empty() {
+            return Err(Error::invalid("only a dry run can assume versions").hint("deploy them first"));
+        }
         let caller = &cx.caller;
         let bytes = documents.iter().map(|document| document.text.len()).sum();
         // Each resource gets an audit record of its own.
@@ -64,7 +68,7 @@ impl Handle<Apply> for Service {
         let set = ChangeSet { create_only, force, by: caller.id(), ..set };
 
         let mut acts = Vec::new();
-        let outcome = self.apply_with_retries(caller, &set, bytes, dry_run, &mut acts).await;
+        let outcome = self.apply_with_retries(caller, &set, &assumed, bytes, dry_run, &mut acts).await;
         for (at, act) in acts.iter_mut().enumerate() {
             let applied = outcome.as_ref().ok().and_then(|report| report.get(at));
             // A real change is audited at once. Anything else can be repeated cheaply, so its record is
@@ -138,13 +142,15 @@ impl Service {
         &self,
         caller: &Caller,
         set: &ChangeSet,
+        assumed: &[AssumedVersion],
         bytes: usize,
         dry_run: bool,
         acts: &mut Vec<Act>,
     ) -> Result<Vec<Applied>> {
         for attempt in 0..MAX_ATTEMPTS {
             // Grants depend on the catalog: another request may have moved a binding to another map.
-            let catalog = self.grid.catalog();
+            let catalog =
+                assumed::with_versions(self.grid.catalog(), caller, assumed, self.grid.time_of_day())?;
             set.authorize(&catalog, &|need| caller.check_need(APPLY, need))?;
             if attempt == 0 {
                 *acts = begin_acts(caller, set, dry_run)?;

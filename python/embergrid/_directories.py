@@ -1,0 +1,41 @@
+"""Directories with the definitions and the models of a cluster. The Rust SDK reads and writes them."""
+
+import json
+import os
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from ._resources import to_json
+from ._results import Applied
+from ._session import Session
+
+
+@dataclass(frozen=True)
+class Exported:
+    """The result of `Grid.export`. The paths of files are relative to `directory`."""
+
+    #: The directory, which `Grid.apply` takes.
+    directory: Path
+    #: The files that were written.
+    files: list[Path]
+    #: The files of an earlier export that were removed, because the cluster no longer has their subject.
+    removed: list[Path]
+    #: One sentence for each thing that the cluster has and the export lacks, such as a user.
+    notes: list[str]
+
+
+async def export_to(session: Session, directory: str | os.PathLike[str]) -> Exported:
+    path = Path(directory)
+    return Exported(path, *await session.run((await session.client()).export(path)))
+
+
+async def fetch_to(session: Session, model: str, directory: str | os.PathLike[str]) -> list[Path]:
+    return await session.run((await session.client()).fetch_model(model, Path(directory)))
+
+
+async def apply_with_versions(session: Session, source: object, **request: Any) -> list[Applied]:
+    """Makes the call `Apply` for documents from `source`. If that is an export, its models are deployed first."""
+    paths = [Path(source)] if isinstance(source, str | os.PathLike) else []
+    reply = await session.run((await session.client()).apply(to_json(request), paths))
+    return [Applied(**each) for each in json.loads(reply)]

@@ -1,0 +1,26 @@
+//! `embergrid model fetch`: writes the files of a deployed model version into a directory.
+
+use std::{collections::BTreeMap, path::PathBuf};
+
+use clap::Args;
+
+use crate::{command_env::CommandEnv, failure::Result};
+
+/// Download a deployed version: its model file, its reference data, and a manifest with which `model deploy`
+/// takes them again. It needs the grant `deploy`, and is audited.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  embergrid model fetch breast-cancer@champion champion")]
+pub(super) struct Fetch {
+    /// NAME@VERSION, NAME@ALIAS, or NAME for the highest version.
+    model: String,
+    /// The directory. It is created if necessary, and no file in it is overwritten.
+    directory: PathBuf,
+}
+
+impl Fetch {
+    pub(super) async fn run(self, env: &CommandEnv) -> Result {
+        let files = env.connect().await?.fetch_model(&self.model, &self.directory).await?;
+        let lines: Vec<String> = files.iter().map(|file| format!("wrote {}", file.display())).collect();
+        Ok(env.output.answer(&BTreeMap::from([("files", &files)]), lines.join("\n"))?)
+    }
+}
