@@ -137,7 +137,20 @@ impl Loader {
     ///
     /// # Errors
     /// `invalid` if a row refuses the input, before anything is sent; or the error of a scan.
-    pub async fn run(mut self, rows: &mut (dyn Iterator<Item = Packed> + Send)) -> Result<Loaded> {
+    pub async fn run(self, rows: &mut (dyn Iterator<Item = Packed> + Send)) -> Result<Loaded> {
+        self.run_with_progress(rows, &mut |_| {}).await
+    }
+
+    /// Like [`run`](Self::run). Whenever rows have got their final answers, it calls `on_answered` with their
+    /// number.
+    ///
+    /// # Errors
+    /// As for `run`.
+    pub async fn run_with_progress(
+        mut self,
+        rows: &mut (dyn Iterator<Item = Packed> + Send),
+        on_answered: &mut (dyn FnMut(usize) + Send),
+    ) -> Result<Loaded> {
         let mut results = Vec::with_capacity(rows.size_hint().0);
         let mut part = read_part(rows).await;
         while !part.is_empty() {
@@ -145,13 +158,13 @@ impl Loader {
             part = if self.load.plan().needs_whole_input() {
                 read_part(rows).await
             } else {
-                let (sent, next) = tokio::join!(self.send_all(&mut results), read_part(rows));
+                let (sent, next) = tokio::join!(self.send_all(&mut results, on_answered), read_part(rows));
                 sent.map(|()| next)?
             };
         }
 
         self.close();
-        self.send_all(&mut results).await?;
+        self.send_all(&mut results, on_answered).await?;
         Ok(Loaded { results, report: self.report().await })
     }
 
@@ -167,7 +180,7 @@ impl Loader {
         self.repacker = Repacker::default();
         self.push_all(rows, &mut results)?;
         self.queue.pushed.retain(|entry| is_due(entry.position as usize));
-        self.send_all(&mut results).await?;
+        self.send_all(&mut results, &mut |_| {}).await?;
         Ok(results.into_iter().map(|result| result?.applied()).collect())
     }
 
@@ -186,8 +199,13 @@ impl Loader {
         Ok(())
     }
 
-    async fn send_all(&mut self, results: &mut [Result<RowOutcome<Put>>]) -> Result<()> {
+    async fn send_all(
+        &mut self,
+        results: &mut [Result<RowOutcome<Put>>],
+        on_answered: &mut (dyn FnMut(usize) + Send),
+    ) -> Result<()> {
         while let Some(answers) = self.send().await? {
+            on_answered(answers.len());
             for answer in answers {
                 results[answer.position as usize] = answer.result;
             }
