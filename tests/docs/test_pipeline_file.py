@@ -10,7 +10,6 @@ def test_the_pipeline_has_the_map_and_the_binding_of_their_own_files():
     binding = binding["binding"]["fraud"]
     # The pipeline only scores.
     del binding["decision"], binding["reasons"]
-    schema["scores"] = [score for score in schema["scores"] if score["name"] in binding["outputs"]]
     # Its source must keep the label.
     schema["columns"][-1]["label"] = True
     assert schema == pipeline["map"]["payments"]
