@@ -16,6 +16,7 @@ import contextlib
 import signal
 import sys
 import time
+from dataclasses import replace
 from statistics import median
 from unittest import mock
 
@@ -24,11 +25,12 @@ import lightgbm
 import numpy as np
 import pandas as pd
 import pyarrow as pa
+from embergrid import Column, Key
 from nodes import Cluster, executable, positive
 from redis_features import RedisFeatures
 from threadpoolctl import threadpool_limits
 
-KEY = {"name": "id", "type": "i64"}
+KEY = Key("id", "i64")
 TOP, CANDIDATES = 10, 500
 ITEMS, USERS, TREES = 20_000, 1_000, 200
 ITEM_FEATURES, USER_FEATURES = [f"f{at}" for at in range(24)], [f"g{at}" for at in range(8)]
@@ -67,7 +69,7 @@ def connect(binary, nodes, stack):
 
 def load_singles(grid, name, columns, matrix):
     """A map with a column of `f32` for each column of the matrix, whose keys are the positions of its rows."""
-    stored = grid.create_map(name, key=KEY, columns=[{"name": column, "type": "f32"} for column in columns])
+    stored = grid.create_map(name, key=KEY, columns=[Column(column, "f32") for column in columns])
     stored.put_all(pd.DataFrame(matrix, columns=columns).rename_axis("id"))
     return stored
 
@@ -128,7 +130,7 @@ def vectors(options, random):
     statement = f"SELECT id FROM tickets ORDER BY cosine_distance(embedding, :wanted) LIMIT {TOP}"
     with contextlib.ExitStack() as stack:
         grid = connect(options.binary, 1, stack)
-        tickets = grid.create_map("tickets", key=KEY, columns=[{"name": "embedding", "type": f"vector<f32,{DIMENSIONS}>"}])
+        tickets = grid.create_map("tickets", key=KEY, columns=[Column("embedding", f"vector<f32,{DIMENSIONS}>")])
         tickets.put_all(pd.DataFrame({"embedding": list(matrix)}).rename_axis("id"))
         sides = {
             "cosine_distance in the statement": lambda wanted: ids(grid.sql(statement, wanted=wanted)),
@@ -150,7 +152,7 @@ def keys(options, random):
         requests = [random.choice(ITEMS, CANDIDATES, replace=False).tolist() for _ in range(options.requests)]
         compare(f"{CANDIDATES} rows by key", sides, requests, options.rounds)
 
-        payments = load_payments(grid, CARDS * ROWS_A_CARD, KEY | {"affinity": "card", "index": True}, random)
+        payments = load_payments(grid, CARDS * ROWS_A_CARD, replace(KEY, affinity="card", index=True), random)
         by_card = "SELECT * FROM payments WHERE card = :card"
         sides = {
             f"SELECT * .. WHERE card = :card, {ROWS_A_CARD} rows": lambda card: len(grid.sql(by_card, card=f"c{card}").to_list()) == ROWS_A_CARD,
@@ -162,7 +164,7 @@ def keys(options, random):
 
 def load_payments(grid, rows, key, random):
     """The cards come in turn, and the amounts are uniform from 0 to 1,000."""
-    payments = grid.create_map("payments", key=key, columns=[{"name": "card", "type": "str"}, {"name": "amount", "type": "f64"}])
+    payments = grid.create_map("payments", key=key, columns=[Column("card", "str"), Column("amount", "f64")])
     cards = pa.array([f"c{card}" for card in range(CARDS)])
     for first in range(0, rows, LOAD_ROWS):
         numbers = np.arange(first, min(first + LOAD_ROWS, rows))
@@ -189,7 +191,7 @@ def join(options, random):
     with contextlib.ExitStack() as stack:
         grid = connect(options.binary, 1, stack)
         load_payments(grid, JOINED_PAYMENTS, KEY, random)
-        cards = grid.create_map("cards", key={"name": "card", "type": "str"}, columns=[{"name": "bank", "type": "i64"}])
+        cards = grid.create_map("cards", key=Key("card", "str"), columns=[Column("bank", "i64")])
         cards.put_all([{"card": f"c{card}", "bank": card % 20} for card in range(CARDS)])
         database = stack.enter_context(grid.duckdb())
         database.register("streamed", grid.sql("SELECT card, amount FROM payments"))

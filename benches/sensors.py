@@ -22,6 +22,7 @@ import numpy as np
 import onnxruntime
 import pandas as pd
 import redis
+from embergrid import Column, Key, Rolling, Sequence
 from nodes import Cluster, executable, positive
 from processes import free_addresses
 from redis_features import RedisFeatures
@@ -60,12 +61,12 @@ def in_grid(binary, model, random, stack):
     """The write returns the score. The row is stored with its window and its score."""
     grid = stack.enter_context(embergrid.connect(Cluster(binary, 1, "off", stack).addresses, timeout=60))
     columns = {"device": "str", "time": "timestamp"} | dict.fromkeys(CHANNELS, "f32")
-    window = {"name": "window", "agg": "sequence", "of": CHANNELS, "n": EARLIER, "over": "1h"}
+    window = Sequence("window", of=CHANNELS, n=EARLIER, over="1h")
     grid.create_map(
         "readings",
-        key={"name": "id", "type": "i64", "affinity": "device"},
-        columns=[{"name": name, "type": kind} for name, kind in columns.items()],
-        rolling={"entity": "device", "time": "time", "features": [window]},
+        key=Key("id", "i64", affinity="device"),
+        columns=[Column(name, kind) for name, kind in columns.items()],
+        rolling=Rolling("device", time="time", features=[window]),
     )
     numbers = random.normal(size=(100, EARLIER + 1, len(CHANNELS))).astype("f4")
     sample = pd.DataFrame({"window": list(numbers[:, :-1].reshape(100, -1)), **dict(zip(CHANNELS, numbers[:, -1].T))})

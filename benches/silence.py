@@ -15,7 +15,6 @@ import signal
 import sys
 import threading
 import time
-import tomllib
 from datetime import UTC, datetime
 from statistics import median
 
@@ -71,7 +70,7 @@ def main():
     with contextlib.ExitStack() as stack:
         cluster = Cluster(options.binary, 3, "off", stack, min_in_sync=options.min_in_sync)
         grid = stack.enter_context(embergrid.connect(cluster.addresses, timeout=60))
-        grid.apply(tomllib.loads(READINGS.format(options.silent_after)))
+        grid.apply(embergrid.from_toml(READINGS.format(options.silent_after)))
         alerts, reports = stack.enter_context(grid.map("devices").subscribe("silent")), []
         threading.Thread(target=listen, args=(alerts, reports), daemon=True).start()
         last_sent = send(grid.map("readings"), options, cluster.nodes[-1])

@@ -12,14 +12,17 @@ import random
 import subprocess
 import sys
 import tempfile
+from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
 import xgboost
 from rig import BINARY, started, table
 
-RULES = [{"name": f"r{at}", "when": f"risk > 0.99 and x{at} > 3 or x{at + 1} > 4", "then": "decline"} for at in range(20)]
-DECISION = {"column": "decision", "rule_column": "rule", "rules": RULES, "otherwise": "approve", "fallback": "review"}
+from embergrid import BindingSpec, Column, Decision, Key, MapSpec, Rule, Score
+
+RULES = [Rule(f"r{at}", when=f"risk > 0.99 and x{at} > 3 or x{at + 1} > 4", then="decline") for at in range(20)]
+DECISION = Decision("decision", rule_column="rule", rules=RULES, otherwise="approve", fallback="review")
 #: By map: the changes of its binding, and those of its candidate. Almost every row passes all 20 rules.
 VARIANTS = {
     "plain": ({}, None),
@@ -44,14 +47,14 @@ def define(grid, x, y):
     grid.deploy("usual", usual, sample=x[:100])
     grid.deploy("watched", usual, sample=x[:100], reference=x[:5_000])
     grid.deploy("slow", train(10_000, 3_000), sample=x[:100])
-    columns = [{"name": name, "type": "f32", "nullable": True} for name in x]
-    scores = [{"name": "risk", "type": "f32"}, {"name": "decision", "type": "str"}, {"name": "rule", "type": "str"}]
+    columns = [Column(name, "f32", nullable=True) for name in x]
+    scores = [Score("risk", "f32"), Score("decision", "str"), Score("rule", "str")]
     for name, (changes, candidate) in VARIANTS.items():
-        spec = {"map": name, "model": "usual@1", "deadline_ms": 10_000, "outputs": {"risk": "probabilities.1"}} | changes
-        schema = {"key": {"name": "id", "type": "i64"}, "columns": columns, "scores": scores}
-        grid.apply({"map": {name: schema}, "binding": {name: spec}})
+        spec = BindingSpec(name, map=name, model="usual@1", deadline="10s", outputs={"risk": "probabilities.1"})
+        spec = replace(spec, **changes)
+        grid.apply([MapSpec(name, key=Key("id", "i64"), columns=columns, scores=scores), spec])
         if candidate is not None:
-            grid.binding(name).shadow(file=spec | candidate)
+            grid.binding(name).shadow(replace(spec, **candidate))
 
 
 def compare(title, names, rounds, cost, is_speed):
@@ -82,7 +85,7 @@ def measure(grid, node_seconds, file, rows, rounds):
             counts = run("binding", "compare", name)[1]
             compared.setdefault(name, []).append(counts["compared"] / counts["rows"])
             binding.rollback()
-            binding.shadow(file=binding.revisions().spec.iloc[-1])
+            binding.shadow(binding.revisions().spec.iloc[-1])
         return seconds, report["p99_us"]
 
     def print_compared():

@@ -5,21 +5,26 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from datetime import date
 from pathlib import Path
-from typing import Any, Literal
+from typing import Any, Literal, Unpack, overload
 
 import pyarrow as pa
 
-from . import _label_columns, _schema, _scoring, _settings
+from . import _jobs, _label_columns, _progress, _schema, _scoring, _settings
+from ._administration import AsyncAdministration
+from ._advice import in_python
 from ._async_map import AsyncMap
 from ._binding import AsyncBinding
 from ._comparison import Comparison, to_comparison
+from ._definitions.bindings import BindingSpec
+from ._definitions.maps import MapArguments, MapSpec
+from ._definitions.spec import Spec
 from ._directories import Exported, apply_with_versions, export_to, fetch_to
 from ._explanation import Explanation
 from ._frames import Frame, NumpyFrame, listed, wrap
 from ._jobs import to_job
 from ._model import ModelVersion, Score, move_alias
 from ._parameters import Parameters
-from ._resources import Declared, Resource, documents, to_json
+from ._resources import Declared, Resource, documents, kind_name, to_spec, with_advice
 from ._results import Applied, Defined, Deployed, Job
 from ._session import AsyncioSession, Session
 from ._settings import Address, File, Token
@@ -51,7 +56,7 @@ async def connect_async(
     return AsyncGrid(session)
 
 
-class AsyncGrid:
+class AsyncGrid(AsyncAdministration):
     """A `Grid` for asyncio, from `connect_async`. It is not tied to one event loop."""
 
     def __init__(self, session: Session) -> None:
@@ -89,13 +94,17 @@ class AsyncGrid:
         if trained_until is not None:
             until = trained_until.isoformat() if isinstance(trained_until, date) else trained_until
             exported = replace(exported, trained_until=until)
-        maps = [each for each in await self.resources("map") if _schema.has_columns(each, exported.features)]
-        _label_columns.refuse_as_inputs(exported.features, maps)
+        maps = [_schema.MapColumns.of(each) for each in await self.resources("map")]
+        fitting = [each.spec for each in maps if each.types.keys() >= {*exported.features}]
+        _label_columns.refuse_as_inputs(exported.features, fitting)
         file = await self._session.compute(lambda: Reference.choose(reference, sample, exported))
         tolerance = exported.default_tolerance if tolerance is None else tolerance
         package = replace(exported, backend=backend)
-        version, is_new, drift = await upload(self._session, name, package, file, alias, force, tolerance)
-        return Deployed(name, version.version, alias, list(version.features), list(version.columns()), drift, is_new)
+        with _progress.shown(f"deploying `{name}`"):
+            version, is_new, drift = await upload(self._session, name, package, file, alias, force, tolerance)
+        return Deployed(
+            name, version.version, alias, list(version.features), list(version.columns()), in_python(drift), is_new
+        )
 
     async def set_alias(self, name: str, alias: str, version: int, *, force: bool = False) -> None:
         """See `Grid.set_alias`."""
@@ -152,7 +161,9 @@ class AsyncGrid:
         # A wrong zone is refused before anything changes.
         timezone = None if timezone is None else to_tzinfo(timezone)
         version = await ModelVersion.resolve(session, model)
-        present, rows = await self._describe(name), wrap(sample)
+        present = await self._describe(name)
+        rows = wrap(sample)
+
         bindings = [each for each in await session.run(client.bindings()) if each["map"] == name]
         owner = _scoring.find_owner(name, bindings, version.name, [*version.columns(score)])
         if not owner and score is None and (owner := _scoring.only_binding(bindings, version.name)):
@@ -160,100 +171,78 @@ class AsyncGrid:
             scores = {}
         else:
             scores = version.scores(score, [owner] if owner else [])
-        spec = (await self.get("binding", owner["name"]))["spec"] if owner else await self._defaults(version, present)
-        spec |= {
-            "map": name,
-            "model": model if "@" in model else version.pinned,
-            "features": _scoring.features(spec, version, key),
-            "outputs": _scoring.outputs(spec, owner["outputs"] if owner else {}, scores),
-        }
-        if mode is not None:
-            spec["mode"] = mode
-        if deadline is not None:
-            spec["deadline_ms"] = duration("deadline", deadline) // MILLISECOND
-        elif not owner and (unstored or (present and not _schema.stores_all(present))):
-            spec["deadline_ms"] = max(spec["deadline_ms"] or 0, _scoring.UNSTORED_DEADLINE_MS)
-        read = [feature for feature in version.features if feature == key or feature not in spec["features"]]
-        _label_columns.refuse_as_inputs(read, [present] if present else [])
-        kinds = await version.feature_kinds(session, _schema.feature_columns(version, read, rows, present))
-        schema = _schema.plan(name, key, rows, {feature: kinds[feature] for feature in read}, scores, present)
-        if unstored:
-            schema = _schema.with_unstored(schema or (present["spec"] if present else {}), unstored)
+
         if owner:
-            defined = await self._change_scoring(owner["name"], spec, schema, force)
+            binding = await self.spec(BindingSpec, owner["name"])
         else:
-            changes = await self._start_scoring(_scoring.binding_name(name, list(scores)), spec, schema)
-            defined = Defined("changed" if present else "created", changes)
+            deadline_ms = await self._suggested_deadline_ms(version)
+            if unstored or (present and not _schema.stores_all(present.spec)):
+                deadline_ms = max(deadline_ms or 0, _scoring.UNSTORED_DEADLINE_MS)
+            suggested = deadline_ms * MILLISECOND if deadline_ms else None
+            binding = BindingSpec(_scoring.binding_name(name, list(scores)), map=name, deadline=suggested)
+
+        binding = replace(
+            binding,
+            model=model if "@" in model else version.pinned,
+            features=_scoring.features(binding, version, key),
+            outputs=_scoring.outputs(binding, owner["outputs"] if owner else {}, scores),
+            mode=mode or binding.mode,
+        )
+        if deadline is not None:
+            binding = replace(binding, deadline=duration("deadline", deadline) // MILLISECOND * MILLISECOND)
+
+        read = [feature for feature in version.features if feature == key or feature not in binding.features]
+        _label_columns.refuse_as_inputs(read, [present.spec] if present else [])
+        kinds = await version.feature_kinds(session, _schema.feature_columns(version, read, rows, present))
+        spec = _schema.plan(name, key, rows, {feature: kinds[feature] for feature in read}, scores, present)
+        spec = replace(spec, unstored=unstored)
+
+        # A map that lacks nothing is left out, since applying it takes more grants than the binding does.
+        applied = await self.apply([binding] if present and spec == present.spec else [spec, binding], force=force)
         scored = await self.map(name, timezone=timezone)
-        scored.defined = defined
+        if owner:
+            scored.defined = _warn_of_changes(applied)
+        else:
+            changes = [change for each in applied for change in each.changes]
+            scored.defined = Defined("changed" if present else "created", changes)
+            await self._warn_of_new_binding(binding.name, spec, changes)
         return scored
 
-    async def _defaults(self, version: ModelVersion, present: Resource | None) -> dict[str, Any]:
-        """The settings of a new binding."""
-        on_deadline = "store_unscored" if present and "rolling" in present["spec"] else None
-        return {"deadline_ms": await self._suggested_deadline_ms(version), "on_deadline": on_deadline}
-
-    async def _start_scoring(self, binding: str, spec: dict[str, Any], schema: dict[str, Any] | None) -> list[str]:
-        """Applies the schema, if any, and creates the binding. Returns the changes."""
-        session, client, name = self._session, await self._session.client(), spec["map"]
-        altered = (await session.run(client.create_map(name, to_json(schema))))[1] if schema else []
-        changes, unscored = await session.run(client.apply_binding(to_json({"name": binding, **spec})))
+    async def _warn_of_new_binding(self, binding: str, spec: MapSpec, changes: list[str]) -> None:
+        """Passes on the warnings among the changes, and counts the stored rows that lack the new score."""
         for change in changes:
             if change.startswith("warning: "):
                 warnings.warn(change.removeprefix("warning: "), stacklevel=2)
-        if unscored:
-            advice = "put them again"
-            if _schema.stores_all(await self.get("map", name)):
-                advice += f", or run `embergrid job score {name} --binding {binding} --addr {self.address}`"
-            warnings.warn(f"{unscored:,} stored rows lack the score: {advice}", stacklevel=2)
-        return altered + changes
 
-    async def _change_scoring(
-        self, binding: str, spec: dict[str, Any], schema: dict[str, Any] | None, force: bool
-    ) -> Defined:
-        """Applies the schema, if any, and an existing binding atomically. Warns of every change."""
-        maps = {spec["map"]: schema} if schema else {}
-        applied = await self.apply({"map": maps, "binding": {binding: spec}}, force=force)
-        changed = [each for each in applied if each.outcome != "unchanged"]
-        for each in changed:
-            head = f"altered the {each.resource['kind']} `{each.resource['name']}`"
-            warnings.warn("\n  ".join([head, *each.diff, *each.changes]), stacklevel=2)
-        lines = [line for each in changed for line in each.diff + each.changes]
-        return Defined("changed" if changed else "unchanged", lines)
+        native = await self._session.open(spec.name)
+        if unscored := await self._session.run(native.unscored(binding)):
+            advice = "put them again"
+            if _schema.stores_all(spec):
+                advice += f', or call `grid.map("{spec.name}").score("{binding}")`'
+            warnings.warn(f"{unscored:,} stored rows lack the score: {advice}", stacklevel=2)
 
     async def _suggested_deadline_ms(self, model: ModelVersion) -> int | None:
         versions = (await self.get("model", model.name))["status"]["versions"]
         return next((each.get("suggested_deadline_ms") for each in versions if each["version"] == model.version), None)
 
-    async def _describe(self, name: str) -> Resource | None:
+    async def _describe(self, name: str) -> _schema.MapColumns | None:
         try:
             # Refuses a plain map.
             await self._session.run((await self._session.open(name)).refresh())
-            return await self.get("map", name)
+            return _schema.MapColumns.of(await self.get("map", name))
         except NotFoundError:
             return None
 
     async def create_map(
-        self,
-        name: str,
-        *,
-        sample: Any = None,
-        labels: str | Sequence[str] = (),
-        unstored: str | Sequence[str] = (),
-        timezone: Zone = None,
-        force: bool = False,
-        **schema: Any,
+        self, name: str, *, timezone: Zone = None, force: bool = False, **arguments: Unpack[MapArguments]
     ) -> AsyncMap:
         """See `Grid.create_map`."""
-        rows = None if sample is None else wrap(sample)
-        schema = _schema.define(schema, rows, [labels] if isinstance(labels, str) else labels)
-        schema = _schema.with_unstored(schema, unstored)
-        client = await self._session.client()
-        defined = Defined(*await self._session.run(client.create_map(name, to_json(schema), force)))
-        if defined.outcome == "changed":
-            warnings.warn("\n  ".join([f"altered the map `{name}`", *defined.changes]), stacklevel=2)
+        applied = await self.apply(MapSpec(name, **arguments), force=force)
         opened = await self.map(name, timezone=timezone)
-        opened.defined = defined
+        if applied[0].outcome == "created":
+            opened.defined = Defined("created", applied[0].changes)
+        else:
+            opened.defined = _warn_of_changes(applied)
         return opened
 
     def sql(
@@ -283,10 +272,15 @@ class AsyncGrid:
         await self._session.run((await self._session.client()).drop_map(name))
         self._session.maps.pop(name, None)
 
-    async def apply(self, resources: Declared, *, dry_run: bool = False, force: bool = False) -> list[Applied]:
+    async def apply(
+        self, resources: Declared, *, dry_run: bool = False, force: bool = False, drop: str | Sequence[str] = ()
+    ) -> list[Applied]:
         """See `Grid.apply`."""
         files = [{"place": place, "text": text} for place, text in documents(resources)]
-        return await apply_with_versions(self._session, resources, documents=files, dry_run=dry_run, force=force)
+        dropped = [drop] if isinstance(drop, str) else list(drop)
+        return await apply_with_versions(
+            self._session, resources, documents=files, dry_run=dry_run, force=force, drop=dropped
+        )
 
     async def export(self, directory: File) -> Exported:
         """See `Grid.export`."""
@@ -296,25 +290,57 @@ class AsyncGrid:
         """See `Grid.fetch_model`."""
         return await fetch_to(self._session, model, directory)
 
+    async def spec[S: Spec](self, kind: type[S], name: str) -> S:
+        """See `Grid.spec`."""
+        return to_spec(await self.get(kind_name(kind), name), kind)
+
+    @overload
+    async def specs(self) -> list[Spec]: ...
+
+    @overload
+    async def specs[S: Spec](self, kind: type[S]) -> list[S]: ...
+
+    async def specs(self, kind: type[Spec] = Spec) -> Sequence[Spec]:
+        """See `Grid.specs`."""
+        resources = await self.resources(None if kind is Spec else kind_name(kind))
+        specs = [to_spec(each, Spec) for each in resources]
+        # The class may be one of several for its kind, such as `KafkaConnection`.
+        return [each for each in specs if isinstance(each, kind)]
+
     async def get(self, kind: str, name: str) -> Resource:
         """See `Grid.get`."""
-        return await self._session.call("Get", kind=kind, name=name)
+        return with_advice(await self._session.call("Get", kind=kind, name=name))
 
     async def resources(self, kind: str | None = None) -> list[Resource]:
         """See `Grid.resources`."""
-        return list((await self._session.call("List", kind=kind))["resources"])
+        return [with_advice(each) for each in (await self._session.call("List", kind=kind))["resources"]]
 
     async def delete(self, kind: str, name: str) -> list[str]:
         """See `Grid.delete`."""
         reply = await self._session.call("Delete", kind=kind, name=name)
         if kind == "map":
             self._session.maps.pop(name, None)
-        return list(reply.get("leftovers", []))
+        return _leftovers(reply)
 
     async def deploy_processor(self, name: str, module: File | bytes, *, alias: str | None = None) -> int:
         """See `Grid.deploy_processor`."""
         content = module if isinstance(module, bytes) else await self._session.compute(Path(module).read_bytes)
         return await self._session.run((await self._session.client()).deploy_processor(name, content, alias))
+
+    async def remove_model(self, model: str) -> list[str]:
+        """See `Grid.remove_model`."""
+        name, version = _split_version(model)
+        if version is None:
+            return await self.delete("model", name)
+        return _leftovers(await self._session.call("RemoveModel", model=name, version=version))
+
+    async def remove_processor(self, processor: str) -> None:
+        """See `Grid.remove_processor`."""
+        name, version = _split_version(processor)
+        if version is None:
+            await self.delete("processor", name)
+        else:
+            await self._session.call("RemoveProcessor", processor=name, version=version)
 
     async def jobs(self) -> list[Job]:
         """See `Grid.jobs`."""
@@ -324,8 +350,13 @@ class AsyncGrid:
         """See `Grid.job`."""
         return to_job(await self._session.call("GetJob", job=job))
 
+    async def wait_for_job(self, job: int) -> Job:
+        """See `Grid.wait_for_job`."""
+        return await _jobs.wait_for(self._session, await self.job(job))
+
     async def backtest_report(self, job: int) -> Comparison:
         """See `Grid.backtest_report`."""
+        await self.wait_for_job(job)
         return to_comparison(await self._session.call("BacktestReport", job=job))
 
     async def pause_job(self, job: int) -> Job:
@@ -346,19 +377,23 @@ class AsyncGrid:
 
     async def connectors(self) -> list[Resource]:
         """See `Grid.connectors`."""
-        return list((await self._session.call("ListConnectors"))["resources"])
+        return [with_advice(each) for each in (await self._session.call("ListConnectors"))["resources"]]
+
+    async def connector(self, name: str) -> Resource:
+        """See `Grid.connector`."""
+        return with_advice(await self._session.call("GetConnector", connector=name))
 
     async def pause_connector(self, name: str) -> Resource:
         """See `Grid.pause_connector`."""
-        return await self._session.call("PauseConnector", connector=name)
+        return with_advice(await self._session.call("PauseConnector", connector=name))
 
     async def resume_connector(self, name: str, *, skip: bool = False) -> Resource:
         """See `Grid.resume_connector`."""
-        return await self._session.call("ResumeConnector", connector=name, skip=skip)
+        return with_advice(await self._session.call("ResumeConnector", connector=name, skip=skip))
 
     async def reset_connector(self, name: str, to: str, *, force: bool = False) -> Resource:
         """See `Grid.reset_connector`."""
-        return await self._session.call("ResetConnector", connector=name, to=to, force=force)
+        return with_advice(await self._session.call("ResetConnector", connector=name, to=to, force=force))
 
     async def retry_connector(self, name: str, *, force: bool = False) -> dict[str, int]:
         """See `Grid.retry_connector`."""
@@ -385,3 +420,28 @@ class AsyncGrid:
 
     def __repr__(self) -> str:
         return f"<embergrid.AsyncGrid {self.address}>"
+
+
+def _warn_of_changes(applied: list[Applied]) -> Defined:
+    """Warns of each resource that a shorthand for `apply` has altered, since its caller sees no result."""
+    lines = []
+    for each in applied:
+        if each.outcome != "unchanged":
+            head = f"altered the {each.resource['kind']} `{each.resource['name']}`"
+            warnings.warn("\n  ".join([head, *each.diff, *each.changes]), stacklevel=2)
+            lines += each.diff + each.changes
+    return Defined("changed" if any(each.outcome != "unchanged" for each in applied) else "unchanged", lines)
+
+
+def _leftovers(reply: dict[str, Any]) -> list[str]:
+    return [in_python(each) for each in reply.get("leftovers", [])]
+
+
+def _split_version(reference: str) -> tuple[str, int | None]:
+    """The parts of `name@2`, or of `name`."""
+    name, at, version = reference.partition("@")
+    if not at:
+        return name, None
+    if not version.isdecimal():
+        raise InvalidError(f"`{reference}` does not name a version by its number", f"write for example `{name}@1`")
+    return name, int(version)

@@ -6,13 +6,17 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from datetime import datetime, timedelta
 from numbers import Integral
 from typing import Any
+from uuid import UUID
 
-from . import _jobs, _loads, _native, _processors
+import pandas as pd
+import pyarrow as pa
+
+from . import _jobs, _loads, _native, _processors, _progress
 from ._columns import to_table
 from ._explanation import RowExplanation, of_row
 from ._frames import Frame, listed, wrap
 from ._loads import OnReport
-from ._parameters import Parameters, bind
+from ._parameters import Parameters, bind, to_field
 from ._processors import FullKey
 from ._results import Defined, EventKind, Invoked, Job, Put, Removed, Rows, Stored, StoredRow, Updated
 from ._session import Session
@@ -68,15 +72,21 @@ class AsyncMap:
         timezone: Zone = None,
         time_unit: TimeUnit = None,
         affinity: Key | None = None,
+        features: bool = False,
     ) -> Put:
         """See `Map.put`."""
         native = await self._open()
         options = None if ttl is None else duration("ttl", ttl), if_absent, if_present, _version(if_version)
         if native.schema_id() is None:
+            if features:
+                raise InvalidError(f"the map `{self.name}` is plain, and has no features", "leave out `features`")
             return Put(*await self._session.run(native.put_value((key, affinity), self._plain_value(row), options)))
         if isinstance(row, bytes):
             raise InvalidError(f"the map `{self.name}` has columns, but the row is bytes", "give a dict")
         arguments = (key, affinity), dict(row), options, timezone or self._timezone, time_unit
+        if features:
+            put, values = await self._send_row(native, lambda: self._session.run(native.put_with_features(*arguments)))
+            return Put(*put, features=values)
         return Put(*await self._send_row(native, lambda: self._session.run(native.put(*arguments))))
 
     async def _send_row[T](self, native: _native.Map, send: Callable[[], Awaitable[T]]) -> T:
@@ -112,7 +122,8 @@ class AsyncMap:
         native, rows = await self._open(), wrap(frame)
         info = await self._session.run(native.refresh())
         encoded = await self._session.compute(lambda: self._encode(rows, info, timezone or self._timezone, affinity))
-        loaded = await self._session.run(native.load(*encoded, time_unit, options))
+        with _progress.shown(f"writing to `{self.name}`") as progress:
+            loaded = await self._session.run(native.load(*encoded, time_unit, options, progress))
         _loads.tell(loaded, on_report)
         return _loads.scores(rows, loaded, options, allow_late)
 
@@ -137,7 +148,8 @@ class AsyncMap:
             part = f", of which the affinity `{info['affinity']}` is a part" if columns else ""
             raise InvalidError("the frame has no column to set", f"give at least one column beside the key{part}")
         options = _loads.options(skip_errors, update=True)
-        loaded = await self._session.run(native.load(keys, columns, time_unit, options))
+        with _progress.shown(f"updating `{self.name}`") as progress:
+            loaded = await self._session.run(native.load(keys, columns, time_unit, options, progress))
         return _loads.updated(rows, loaded, info["key"], _loads.tell(loaded, on_report)["acknowledged"])
 
     def _encode(
@@ -152,15 +164,17 @@ class AsyncMap:
         if unknown := [
             name for name in frame.data_names if name not in is_score and name not in (info["key"], affinity)
         ]:
-            hint = "drop it from the frame, or call `score_on_write` with a sample that has it"
+            hint = "drop it from the frame, or add it to the map: `grid.apply` a `MapSpec` that has it"
             raise InvalidError(f"the map `{self.name}` has no column {listed(unknown)}", hint)
         if scores := [name for name in frame.names if is_score.get(name)]:
             raise InvalidError(f"the frame has the score {listed(scores)}, which the grid writes", "drop or rename it")
         inputs = set(info["model_inputs"])
-        columns = (
-            frame.feature(name) if name in inputs else frame.find(name) for name in is_score if not is_score[name]
-        )
-        return keys, [(column.name, column.encode(zone)) for column in columns if column]
+        encoded = []
+        for each in info["columns"]:
+            name = each["name"]
+            if not each["is_score"] and (column := frame.feature(name) if name in inputs else frame.find(name)):
+                encoded.append((name, column.encode(zone)))
+        return keys, encoded
 
     async def _put_values(self, values: Any) -> list[Put]:
         if not isinstance(values, Mapping):
@@ -205,6 +219,22 @@ class AsyncMap:
         """See `Map.remove_all`."""
         call = (await self._open()).remove_all(_processors.with_affinities(keys))
         return _processors.conclude(await self._session.run(call), bool)
+
+    async def remove_where(self, where: str, *, parameters: Parameters = None) -> int:
+        """See `Map.remove_where`."""
+        call = (await self._open()).remove_where(bind(where, parameters, self._timezone))
+        with _progress.shown(f"removing from `{self.name}`"):
+            return await self._session.run(call)
+
+    async def set_label(
+        self, key: Key, label: str, value: Any, *, previous: Any = None, affinity: Key | None = None
+    ) -> bool:
+        """See `Map.set_label`."""
+        self._refuse_idempotency_key()
+        await self._open()
+        values = to_field({"value": value, "previous": previous})
+        texts = {"key": _key_text(key), "affinity": None if affinity is None else _key_text(affinity)}
+        return bool((await self._session.call("SetLabel", map=self.name, label=label, **texts, **values))["changed"])
 
     async def execute(
         self, key: Key, update: str, *, parameters: Parameters = None, affinity: Key | None = None
@@ -284,7 +314,34 @@ class AsyncMap:
 
     async def backfill(self, *, recompute: bool = False) -> None:
         """See `Map.backfill`."""
-        _loads.warn_refused(await self._session.run((await self._open()).backfill(recompute)))
+        native = await self._open()
+        with _progress.shown(f"backfill of `{self.name}`") as progress:
+            refused = await self._session.run(native.backfill(recompute, progress))
+        _loads.warn_refused(refused)
+
+    async def score(
+        self,
+        binding: str,
+        *,
+        where: str | None = None,
+        parameters: Parameters = None,
+        include_decided: bool = False,
+        wait: bool = True,
+    ) -> Job:
+        """See `Map.score`."""
+        self._refuse_idempotency_key()
+        await self._open()
+        fields = {"where": where, "parameters": to_field(parameters), "include_decided": include_decided}
+        started = await self._session.call("StartScoring", map=self.name, binding=binding, **fields)
+        return await _jobs.follow(self._session, started, wait)
+
+    async def correct(self, where: str | None, update: str, *, parameters: Parameters = None) -> Job:
+        """See `Map.correct`."""
+        rows = {"where": where, "all": where is None, "parameters": to_field(parameters)}
+        job = await self._run_job("StartUpdate", True, update=update, correct=True, **rows)
+        if job.uncounted_rows:
+            await self.rebuild()
+        return job
 
     async def rebuild(
         self, values: Entities | None = None, *, entity: str | None = None, force: bool = False, wait: bool = True
@@ -310,10 +367,24 @@ class AsyncMap:
         return await self._run_job("StartErasure", wait, values=_entities(values), entity=entity, also=others)
 
     async def _run_job(self, call: str, wait: bool, **fields: Any) -> Job:
-        if self._idempotency_key is not None:
-            raise InvalidError("this call takes no idempotency key, so nothing was done", "make it without one")
+        self._refuse_idempotency_key()
         started = await self._session.call(call, map=self.name, expected=self._identity, **fields)
         return await _jobs.follow(self._session, started, wait)
+
+    def _refuse_idempotency_key(self) -> None:
+        if self._idempotency_key is not None:
+            raise InvalidError("this call takes no idempotency key, so nothing was done", "make it without one")
+
+    async def schema(self) -> pa.Schema:
+        """See `Map.schema`."""
+        native = await self._open()
+        if native.schema_id() is not None:
+            await self._session.run(native.refresh())
+        return (await self.query(limit=0)).to_arrow().schema
+
+    async def head(self, n: int = 5) -> pd.DataFrame:
+        """See `Map.head`."""
+        return (await self.query(limit=n)).to_pandas()
 
     async def size(self) -> int:
         """See `Map.size`."""
@@ -324,7 +395,8 @@ class AsyncMap:
         if limit is not None and limit < 0:
             raise InvalidError(f"limit={limit} is negative", "leave it out for all rows")
         call = (await self._open()).query(bind(where, parameters, self._timezone), limit)
-        return Rows(to_table(await self._session.run(call)))
+        with _progress.shown(f"reading `{self.name}`"):
+            return Rows(to_table(await self._session.run(call)))
 
     async def subscribe(
         self,
@@ -366,6 +438,10 @@ def _entity(entity: Entity) -> str:
     if not isinstance(entity, str | Integral):
         raise InvalidError(f"the entity is {entity!r}", "give a string, an integer or bytes")
     return str(entity)
+
+
+def _key_text(key: Key) -> str:
+    return _entity(str(key) if isinstance(key, UUID) else key)
 
 
 def _entities(values: Entities) -> list[str]:

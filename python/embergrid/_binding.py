@@ -1,22 +1,20 @@
 """The revisions of a binding: rollouts and reports."""
 
-import os
-import warnings
-from collections.abc import Mapping
-from pathlib import Path
 from typing import Any, Literal
 
 import pandas as pd
 
+from . import _advice, _jobs
 from ._comparison import Comparison, to_comparison
+from ._definitions.bindings import BindingSpec
 from ._parameters import Parameters, to_field
-from ._resources import to_json
 from ._results import Applied
 from ._session import Session, complete
 from ._values import MILLISECOND, Seconds, duration
+from .errors import InvalidError
 
-#: The path of a binding file, or a spec as in `grid.get("binding", name)["spec"]`.
-type BindingFile = str | os.PathLike[str] | Mapping[str, Any]
+#: A model such as `"payments@2"`, in place of that of the stable revision; or a whole definition.
+type Candidate = str | BindingSpec
 
 
 class AsyncBinding:
@@ -29,24 +27,24 @@ class AsyncBinding:
     async def revisions(self) -> pd.DataFrame:
         """See `Binding.revisions`."""
         revisions = pd.DataFrame((await self._call("BindingRevisions"))["revisions"])
+        revisions["spec"] = [BindingSpec._from_table(spec, name=self.name) for spec in revisions["spec"]]
         # pandas elides the columns in the middle.
         revisions["event"] = revisions.pop("event")
         return revisions.assign(at=pd.to_datetime(revisions["at"], format="ISO8601")).set_index("revision")
 
-    async def shadow(self, model: str | None = None, *, file: BindingFile | None = None) -> Applied:
+    async def shadow(self, candidate: Candidate) -> Applied:
         """See `Binding.shadow`."""
-        return Applied(**await self._call("Shadow", model=model, file=self._text(file)))
+        return Applied(**await self._call("Shadow", **_to_fields(candidate)))
 
-    async def compare(self, *, since: str | Seconds | None = None) -> Comparison:
+    async def compare(self, *, since: Seconds | None = None) -> Comparison:
         """See `Binding.compare`."""
-        period = since if since is None or isinstance(since, str) else f"{duration('since', since) // MILLISECOND}ms"
+        period = None if since is None else f"{duration('since', since) // MILLISECOND}ms"
         return to_comparison(await self._call("Compare", since=period))
 
     async def backtest(
         self,
-        model: str | None = None,
+        candidate: Candidate | None = None,
         *,
-        file: BindingFile | None = None,
         baseline: Literal["served", "stable"] = "served",
         where: str | None = None,
         label: str | None = None,
@@ -58,11 +56,10 @@ class AsyncBinding:
         """See `Binding.backtest`."""
         options = {"baseline": baseline, "where": where, "label": label, "score": score, "threshold": threshold}
         started = await self._call(
-            "Backtest", model=model, file=self._text(file), parameters=to_field(parameters), sum=sum, **options
+            "Backtest", **_to_fields(candidate), parameters=to_field(parameters), sum=sum, **options
         )
-        job = started["job"]
-        await self._session.run((await self._session.client()).wait_for_job(job))
-        return to_comparison(await self._session.call("BacktestReport", job=job))
+        job = await _jobs.wait_for(self._session, _jobs.to_job(started))
+        return to_comparison(await self._session.call("BacktestReport", job=job.id))
 
     async def canary(
         self, percent: float, *, by: str | None = None, revision: int | None = None, force: bool = False
@@ -86,7 +83,7 @@ class AsyncBinding:
         """See `Binding.drift`."""
         report = await self._call("Drift", where=where, parameters=to_field(parameters), candidate=candidate)
         for warning in report["warnings"]:
-            warnings.warn(warning, stacklevel=2)
+            _advice.warn(warning)
         figures = ["psi", "fold_change", "share", "reference_share"]
         details = ["ks", "null_ratio", "recent_null_ratio", "reference_null_ratio", "unseen_ratio"]
         rows = [row | (row["changed"] or {}) for row in report.pop("variables")] + report.pop("shares")
@@ -104,11 +101,6 @@ class AsyncBinding:
     async def _call(self, name: str, **fields: Any) -> Any:
         return await self._session.call(name, binding=self.name, **fields)
 
-    def _text(self, file: BindingFile | None) -> str | None:
-        if isinstance(file, Mapping):
-            return to_json({"name": self.name, **file})
-        return None if file is None else Path(file).read_text(encoding="utf-8")
-
     def __repr__(self) -> str:
         return f"<embergrid.AsyncBinding {self.name}>"
 
@@ -125,23 +117,26 @@ class Binding:
         self._binding = binding
 
     def revisions(self) -> pd.DataFrame:
-        """The kept revisions by number, with `state`, `model`, `spec`, and their last `event` and its time `at`."""
+        """The kept revisions by number, with `state`, `model`, and their last `event` and its time `at`.
+
+        The column `spec` has the `BindingSpec` of each, which `Grid.apply`, `shadow` and `backtest` take.
+        """
         return complete(self._binding.revisions())
 
-    def shadow(self, model: str | None = None, *, file: BindingFile | None = None) -> Applied:
+    def shadow(self, candidate: Candidate) -> Applied:
         """Adds a candidate: it serves no row, and is compared with the stable revision on live writes.
 
         Args:
-            model: The stable revision with this model, such as `"payments@2"`. An alias is resolved once.
-            file: Instead, the path of a binding file, or a spec.
+            candidate: A model, such as `"payments@2"`, for the stable revision with that model; an alias is resolved
+                once. Or a `BindingSpec` with this binding's name, for other rules or features.
 
         Raises:
             InvalidError: The candidate has another map, mode or columns, or does not fit the map.
             ConflictError: The map has another candidate.
         """
-        return complete(self._binding.shadow(model, file=file))
+        return complete(self._binding.shadow(candidate))
 
-    def compare(self, *, since: str | Seconds | None = None) -> Comparison:
+    def compare(self, *, since: Seconds | None = None) -> Comparison:
         """Compares the candidate with the stable revision on live writes.
 
         If the candidate's `[rollout]` names a `label`, `quality` judges both on the rows whose labels have arrived.
@@ -156,9 +151,8 @@ class Binding:
 
     def backtest(
         self,
-        model: str | None = None,
+        candidate: Candidate | None = None,
         *,
-        file: BindingFile | None = None,
         baseline: Literal["served", "stable"] = "served",
         where: str | None = None,
         label: str | None = None,
@@ -172,8 +166,8 @@ class Binding:
         It is a job, which continues if this call is interrupted: see `Grid.backtest_report`.
 
         Args:
-            model: Tests the stable revision with this model. By default: the candidate, or else the stable revision.
-            file: Instead, the path of a binding file, or a spec.
+            candidate: A model or a `BindingSpec`, as for `shadow`. By default the binding's candidate, or else its
+                stable revision.
             baseline: Compares with what was `served`, or with the `stable` revision, run on the rows again.
             where: A SQL condition that selects the rows.
             label: A SQL expression that is null for a row without a label. A condition is true for the positive
@@ -188,8 +182,7 @@ class Binding:
         """
         return complete(
             self._binding.backtest(
-                model,
-                file=file,
+                candidate,
                 baseline=baseline,
                 where=where,
                 label=label,
@@ -262,3 +255,15 @@ class Binding:
 
     def __repr__(self) -> str:
         return f"<embergrid.Binding {self.name}>"
+
+
+def _to_fields(candidate: Candidate | None) -> dict[str, str]:
+    """The fields of a request that name the candidate."""
+    if candidate is None:
+        return {}
+    if isinstance(candidate, str):
+        return {"model": candidate}
+    if isinstance(candidate, BindingSpec):
+        return {"file": str(candidate)}
+    hint = 'give a model such as "fraud@2", or a `BindingSpec`; `BindingSpec.from_toml` reads one from a file'
+    raise InvalidError(f"the candidate is a {type(candidate).__name__}", hint)

@@ -12,7 +12,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from . import _native
-from ._values import ZONE_HINT, Zone, normalize, to_tzinfo
+from ._values import EXACT_INTEGER, ZONE_HINT, Zone, normalize, to_tzinfo
 from .errors import InvalidError
 
 if TYPE_CHECKING:
@@ -170,6 +170,19 @@ def from_arrow(name: str, array: pa.Array | pa.ChunkedArray) -> Column:
 
 def to_table(columns: list[OutputColumn]) -> pa.Table:
     return pa.table({column["name"]: _to_array(column) for column in columns})
+
+
+def to_pandas(table: pa.Table) -> pd.DataFrame:
+    """See `Rows.to_pandas`. Arrow would give objects for bools with nulls, and round large integers."""
+    frame: pd.DataFrame = table.to_pandas()
+    for at, (name, column) in enumerate(zip(table.column_names, table.columns, strict=True)):
+        if not column.null_count:
+            continue
+        if pa.types.is_boolean(column.type):
+            frame.isetitem(at, column.cast(pa.float64()).to_pandas())
+        elif TypedColumn(name, column, "i64").largest_magnitude() >= EXACT_INTEGER:
+            frame.isetitem(at, column.to_pandas(types_mapper=lambda _: pd.Int64Dtype()))
+    return frame
 
 
 def _to_array(column: OutputColumn) -> pa.Array:

@@ -11,7 +11,7 @@ import numpy as np
 import pandas as pd
 import pyarrow as pa
 
-from ._columns import Column, ObjectColumn, from_arrow, from_pandas
+from ._columns import Column, ObjectColumn, from_arrow, from_pandas, to_pandas
 from .errors import InvalidError
 
 
@@ -68,7 +68,7 @@ class PandasFrame(Frame):
     def like(self, table: pa.Table) -> Any:
         if not table.num_columns:
             return pd.DataFrame(index=self.frame.index)
-        return table.to_pandas().set_axis(self.frame.index)
+        return to_pandas(table).set_axis(self.frame.index)
 
     def take(self, positions: list[int]) -> Any:
         return self.frame.iloc[positions]

@@ -1,14 +1,18 @@
 """The blocking interface to a cluster."""
 
+import weakref
 from collections.abc import Mapping, Sequence
 from datetime import date
 from pathlib import Path
-from typing import Any, Literal
+from typing import Any, Literal, Unpack, overload
 
 from . import _settings
+from ._administration import Administration
 from ._async_grid import AsyncGrid
 from ._binding import Binding
 from ._comparison import Comparison
+from ._definitions.maps import MapArguments
+from ._definitions.spec import Spec
 from ._directories import Exported
 from ._explanation import Explanation
 from ._map import Map
@@ -57,22 +61,33 @@ def connect(
 
 
 def local(*, timeout: Seconds = 10) -> Grid:
-    """Starts a node on free ports and connects to it. `close` or process exit stops it and discards its data.
+    """Starts an empty node on free ports, and connects to it.
+
+    The node stops, and its data is discarded, on `close`, at the end of the process, or once nothing refers to the grid
+    or to one of its maps any more. So running `grid = embergrid.local()` again in a notebook replaces the node,
+    unless a cell has ended with the grid or a map as its result, which Jupyter keeps: call `close` in that case.
+    A connection that was made with the node's `address` does not keep it running.
 
     Example::
 
         with embergrid.local() as grid:
             print(grid.address)  # for `connect_async`, other processes, and `embergrid --addr`
     """
-    limit, node = duration("timeout", timeout), LocalNode()
+    limit = duration("timeout", timeout)
+    node = LocalNode()
     return Grid(Settings([node.address], limit), node)
 
 
-class Grid:
+class Grid(Administration):
     """A connection to a cluster, from `connect` or `local`. Thread-safe, and usable after `fork`."""
+
+    _grid: AsyncGrid
 
     def __init__(self, settings: Settings, node: LocalNode | None = None, *, lazy: bool = False) -> None:
         session = BlockingSession(settings)
+        if node:
+            # Maps, bindings and subscriptions refer to the session too, so they keep the node running.
+            weakref.finalize(session, node.stop)
         complete(session.client(lazy=lazy))
         self._grid = AsyncGrid(session)
         self._node = node
@@ -238,6 +253,9 @@ class Grid:
     ) -> Map:
         """Creates the map `name` or adds the columns that it lacks, and has a model score every write. Idempotent.
 
+        It is a shorthand: it derives a `MapSpec` from the sample and a `BindingSpec` from the model, and applies both.
+        For features or rules, write those specs yourself.
+
         A regression or a binary classifier gets one score column, named like the model (`_` for `-`): the prediction,
         or the probability of the class that the column is named like, or else of the positive one (`1`, `True`, `yes`).
         Among other texts, `score` must choose. With more classes there is a column `model_class` for each.
@@ -292,66 +310,17 @@ class Grid:
         )
 
     def create_map(
-        self,
-        name: str,
-        *,
-        sample: Any = None,
-        labels: str | Sequence[str] = (),
-        unstored: str | Sequence[str] = (),
-        timezone: Zone = None,
-        force: bool = False,
-        **schema: Any,
+        self, name: str, *, timezone: Zone = None, force: bool = False, **arguments: Unpack[MapArguments]
     ) -> Map:
-        """Creates or alters a map. The arguments are the entries of a schema file; `kind="plain"` gives a map of bytes.
+        """Applies `MapSpec(name, **arguments)`, and opens that map: see `apply` and `map`.
 
-        Rolling features that the map has and the arguments lack are retired: new rows have null there. `ttl`,
-        `max_idle`, `max_memory` and `requires_approval`, and `lateness` and `keep` of `rolling`, become what the
-        arguments say, or their defaults. The map's `defined` tells whether it was created, changed or unchanged. An
-        alteration also comes as a warning, which says what holds for stored rows and windows. Added features start a
-        job, which `Map.backfill` waits for.
-
-        Args:
-            sample: Rows as they will be written. Their columns are added to `columns`, with the types that they have
-                here; all but the affinity and the event time are nullable. The rows are not stored.
-            labels: The columns whose values become known after a row was scored. Only windows with `on` read them.
-                A `bool` label gets the columns `LABEL_at`, the time of its latest change, and `LABEL_changes`, the
-                times of all changes once it has been taken back.
-            unstored: See `score_on_write`.
-            timezone: The zone of times that have none, in all writes through the returned map.
-            force: Accepts a change after which a binding cannot be rolled back, and the conversion of a map with rows
-                between state and events. Either is otherwise a `ConflictError`.
-            schema: Among others `computed`, a list of `{"name": .., "expr": ..}`; and `context`, with `windows` of
-                other entities, `lookups` in other maps, and the `deadline_ms` of their reads.
-
-        Raises:
-            InvalidError: An entry is not valid, or an expression reads a label. Nothing is changed.
+        The map's `defined` tells whether it was created, changed or unchanged. A change also comes as a warning.
 
         Example::
 
-            grid.create_map(
-                "logins",
-                key={"name": "id", "type": "i64", "affinity": "user"},
-                columns=[{"name": "user", "type": "str"}, {"name": "time", "type": "timestamp"}],
-                scores=[{"name": "risk", "type": "f32"}],
-                ttl="90d",
-                rolling={"entity": "user", "time": "time", "features": [{"name": "n", "agg": "count", "over": "1h"}]},
-            )
-
-            frauds = {"name": "merchant_frauds", "agg": "count", "over": "30d"}
-            grid.create_map(
-                "payments",
-                key={"name": "id", "type": "i64", "affinity": "card"},
-                sample=frame,
-                labels=["is_fraud"],
-                rolling={"entity": "card", "time": "time"},
-                context={"windows": [{"entity": "merchant", "on": "is_fraud", "features": [frauds]}]},
-                computed=[{"name": "is_suspect", "expr": "merchant_frauds > 2"}],
-            )
+            cards = grid.create_map("cards", key="card", sample=frame)
         """
-        call = self._grid.create_map(
-            name, sample=sample, labels=labels, unstored=unstored, timezone=timezone, force=force, **schema
-        )
-        return Map(complete(call))
+        return Map(complete(self._grid.create_map(name, timezone=timezone, force=force, **arguments)))
 
     def sql(
         self,
@@ -419,33 +388,61 @@ class Grid:
         """Drops a map with its rows and its bindings, without confirmation."""
         complete(self._grid.drop_map(name))
 
-    def apply(self, resources: Declared, *, dry_run: bool = False, force: bool = False) -> list[Applied]:
+    def apply(
+        self, resources: Declared, *, dry_run: bool = False, force: bool = False, drop: str | Sequence[str] = ()
+    ) -> list[Applied]:
         """Creates or changes resources: all of them, or none. Those that are left out stay.
 
-        No row or column is dropped, but a new or shorter ``max_idle`` lets stored rows expire.
+        A feature that a map's spec leaves out is retired: stored rows keep its values, and new rows have null. Added
+        and redefined features start a job, which `Map.backfill` waits for. A new or shorter `max_idle` lets stored rows
+        expire.
 
         Args:
-            resources: Specs by kind and name; a resource or a list of them, as `get` and `resources` return them; or
-                the path of a file, or of a directory of `*.toml` and `*.json` files, of which hidden ones are skipped.
-                For the directory of an `export`, the models and processors that the cluster lacks are deployed first.
-            dry_run: Checks everything and reports the outcomes, but changes nothing.
-            force: Accepts a change after which a binding cannot be rolled back, or another version fills a
-                vector column; the conversion of a map with rows between state and events; and a source that reads
-                records again although they may then count twice in rolling features.
+            resources: A spec such as a `MapSpec` or a `BindingSpec`, or a list of them. Or the path of a resource file,
+                or of a directory of `*.toml` and `*.json` files, of which hidden ones are skipped. For the directory
+                of an `export`, the models and processors that the cluster lacks are deployed first.
+            dry_run: Checks everything and reports the outcomes, with their costs and losses, but changes nothing.
+            force: Accepts a change that loses something: a feature or a computed column that is redefined on a map with
+                rows; a change after which a binding cannot be rolled back, or another version fills a vector column;
+                the conversion of a map with rows between state and events; and a source that reads records again
+                although they may then count twice in rolling features.
+            drop: The columns, features or scores to delete with their stored values, each as `"MAP.COLUMN"`.
 
         Returns:
             The result for each resource, in the order of their dependencies.
 
         Raises:
-            InvalidError: A spec has an error. The message names the resource, and the line of a file.
+            InvalidError: A spec has an error. The message names the resource, and the line in its file or in
+                `print(spec)`.
             NotFoundError: A spec refers to a resource that does not exist, or to a model that is not deployed.
-            ConflictError: A resource cannot be changed in this way.
+            ConflictError: A resource cannot be changed in this way, or only with `force`.
 
         Example::
 
-            grid.apply({"model": {"fraud": {"aliases": {"champion": 2}}}, "user": {"app": {"grants": ["write:pay*"]}}})
+            rolling = embergrid.Rolling("card", time="time", features=[embergrid.Count("count_1h", over="1h")])
+            grid.apply(embergrid.MapSpec("payments", key="id", sample=frame, rolling=rolling))
         """
-        return complete(self._grid.apply(resources, dry_run=dry_run, force=force))
+        return complete(self._grid.apply(resources, dry_run=dry_run, force=force, drop=drop))
+
+    def spec[S: Spec](self, kind: type[S], name: str) -> S:
+        """The definition of a resource, with the grid's defaults filled in. Raises `NotFoundError` if there is none.
+
+        Example::
+
+            binding = grid.spec(embergrid.BindingSpec, "fraud")
+            grid.apply(dataclasses.replace(binding, deadline="200ms"))
+        """
+        return complete(self._grid.spec(kind, name))
+
+    @overload
+    def specs(self) -> list[Spec]: ...
+
+    @overload
+    def specs[S: Spec](self, kind: type[S]) -> list[S]: ...
+
+    def specs(self, kind: type[Spec] = Spec) -> Sequence[Spec]:
+        """The definitions of the resources that the caller may see: of one class, such as `MapSpec`, or of all."""
+        return complete(self._grid.specs(kind))
 
     def export(self, directory: File) -> Exported:
         """Writes the resources and the files of their models into a directory, from which `apply` makes another
@@ -453,6 +450,7 @@ class Grid:
 
         Versions are named by their content, not by their numbers. Rows, users, identity providers, backup schedules and
         the values of secrets are not exported. An earlier export in the directory is replaced; other files are kept.
+        The file `reference.bin` of a model has the features of up to 64 rows of its reference data.
 
         Raises:
             DeniedError: The user lacks the grant `read` on a map that it sees, or `deploy` on a model.
@@ -480,7 +478,9 @@ class Grid:
         return complete(self._grid.fetch_model(model, directory))
 
     def get(self, kind: str, name: str) -> Resource:
-        """A resource as a dict of `kind`, `name`, `spec` and `status`. Raises `NotFoundError` if there is none.
+        """A resource as the node reports it, for its `status`: a dict with that, `kind`, `name` and `spec`.
+
+        Raises `NotFoundError` if there is none. `spec` gives the definition as an object.
 
         Example::
 
@@ -506,6 +506,24 @@ class Grid:
         """
         return complete(self._grid.deploy_processor(name, module, alias=alias))
 
+    def remove_model(self, model: str) -> list[str]:
+        """Removes one version, as `name@2`, or all versions and aliases of `name`. Stored scores stay.
+
+        Returns one sentence for each thing that it leaves behind.
+
+        Raises:
+            ConflictError: A binding uses it, or an alias names that one version.
+        """
+        return complete(self._grid.remove_model(model))
+
+    def remove_processor(self, processor: str) -> None:
+        """Removes one version of an entry processor, as `name@2`, or all versions and aliases of `name`.
+
+        Raises:
+            ConflictError: An unfinished job uses it, or an alias names that one version.
+        """
+        complete(self._grid.remove_processor(processor))
+
     def jobs(self) -> list[Job]:
         """The recent jobs on the maps that the caller administers, and its own backtests, oldest first."""
         return complete(self._grid.jobs())
@@ -514,8 +532,12 @@ class Grid:
         """The state and the progress of the job with this id."""
         return complete(self._grid.job(job))
 
+    def wait_for_job(self, job: int) -> Job:
+        """Waits until the job with this id has ended or is paused, and returns it, whatever its `state` is."""
+        return complete(self._grid.wait_for_job(job))
+
     def backtest_report(self, job: int) -> Comparison:
-        """Waits for the backtest with this id, as in `embergrid job list`. It raises as `Binding.backtest` does."""
+        """Waits for the backtest with this id, as in `jobs`. It raises as `Binding.backtest` does."""
         return complete(self._grid.backtest_report(job))
 
     def pause_job(self, job: int) -> Job:
@@ -542,6 +564,10 @@ class Grid:
     def connectors(self) -> list[Resource]:
         """The sources and sinks that the caller may see. Each `status` has `state`, `records_per_second` and `lag`."""
         return complete(self._grid.connectors())
+
+    def connector(self, name: str) -> Resource:
+        """A source or a sink. Its `status` also has its `error` and `warnings`. Raises `NotFoundError` without one."""
+        return complete(self._grid.connector(name))
 
     def pause_connector(self, name: str) -> Resource:
         """Stops a source or a sink until it is resumed, and returns it. Raises `NotFoundError` if there is none."""
@@ -584,7 +610,7 @@ class Grid:
         return complete(self._grid.retry_connector(name, force=force))
 
     def call(self, name: str, /, **fields: Any) -> dict[str, Any]:
-        """Makes any administrative call, such as `grid.call("Status", partitions=True)`, and returns its reply.
+        """Makes an administrative call by its name, such as `"Status"`, and returns its reply as the node sends it.
 
         The calls and their fields are the operations with the tag `Admin` in a node's `/openapi.json`.
         Files go through `apply` and `deploy_processor` instead.

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from datetime import timedelta
 from typing import Any
 
-from . import _native
+from . import _advice, _native
 from ._columns import to_table
 from ._frames import Frame, listed, wrap
 from ._results import Updated
@@ -40,7 +40,7 @@ def warn_refused(refused: tuple[int, str] | None) -> None:
     """Warns of the rows that a backfill has refused, given their number and the first reason."""
     if refused:
         count, reason = refused
-        warnings.warn(f"the backfill refused {count:,} rows, the first because: {reason}", stacklevel=2)
+        _advice.warn(f"the backfill refused {count:,} rows, the first because: {reason}")
 
 
 def frame_of_updates(data: Any) -> Frame:
@@ -61,7 +61,7 @@ def tell(loaded: _native.LoadedFrame, on_report: OnReport) -> dict[str, Any]:
         on_report(report)
     else:
         for warning in report["notes"] + report["warnings"]:
-            warnings.warn(warning, stacklevel=2)
+            _advice.warn(warning)
     return report
 
 
@@ -72,7 +72,7 @@ def scores(frame: Frame, loaded: _native.LoadedFrame, options: _native.LoadArgum
     if (nulls := loaded["scores"]["nulls"]) and not options["lineage"] and not loaded["is_pending"]:
         count, first, reason = nulls
         what = f"{count:,} rows were stored without a score, the first at position {first:,}: {reason}"
-        warnings.warn(f"{what} (`lineage=True` gives the reason for each)", stacklevel=2)
+        _advice.warn(f"{what} (`lineage=True` gives the reason for each)")
     if errors := _errors(loaded):
         if loaded["is_pending"] and options["replay"] and len(errors) < frame.rows:
             what = "the history is incomplete, and was not replayed"

@@ -4,6 +4,9 @@ from collections.abc import Iterable, Mapping
 from datetime import datetime, timedelta
 from typing import Any
 
+import pandas as pd
+import pyarrow as pa
+
 from ._async_map import AsyncMap, Entities, Entity
 from ._explanation import RowExplanation
 from ._loads import OnReport
@@ -16,7 +19,7 @@ from ._values import Key, Row, Seconds, TimeUnit, Zone
 
 
 class Map:
-    """Typed rows by key, from `Grid.score_on_write` or `Grid.map`. Threads may share it.
+    """Typed rows by key, from `Grid.map`. Threads may share it. `len` asks the cluster for the number of rows.
 
     `NaN`, `NaT`, `pd.NA` and `None` are stored as null, categories as their values, and times in milliseconds.
     An `affinity` is a part of the key that keeps related rows in one partition. A plain map has `bytes` for rows.
@@ -37,8 +40,8 @@ class Map:
 
         The key names one call's writes to each row. For five minutes, a repeat by the same user gets the first answers
         and changes nothing. Another write to that row raises `InvalidError`, as do `execute_where`, `invoke_where`,
-        `backfill`, `rebuild`, `verify`, `erase` and the calls that forget entities. The client's own retries need no
-        key.
+        `backfill`, `score`, `correct`, `rebuild`, `verify`, `erase`, `set_label` and the calls that forget entities.
+        The client's own retries need no key.
 
         Args:
             key: 1 to 255 visible ASCII characters, such as the id of an order.
@@ -61,6 +64,7 @@ class Map:
         timezone: Zone = None,
         time_unit: TimeUnit = None,
         affinity: Key | None = None,
+        features: bool = False,
     ) -> Put:
         """Stores a row together with its scores, and returns them. Columns that are left out are null.
 
@@ -73,10 +77,13 @@ class Map:
             ttl: Seconds after which the row expires, in place of the map's `ttl`.
             timezone: The zone of times that have none.
             time_unit: The unit of numbers in timestamp columns. Without it they must be plausible as milliseconds.
+            features: Also returns the features that the row has got, in `Put.features`. They are read with a second
+                request, which takes the grant `read`.
 
         Raises:
             InvalidError: The map or the model does not take the row. Nothing is stored.
-            ConflictError: The condition is not met, or the row changes a fixed column of a stored event.
+            ConflictError: The condition is not met, or the row changes a fixed column of a stored event. Or the row
+                is stored, but its `features` could not be read.
             DeadlineError: The score or the response did not arrive in time.
 
         Example::
@@ -94,6 +101,7 @@ class Map:
                 timezone=timezone,
                 time_unit=time_unit,
                 affinity=affinity,
+                features=features,
             )
         )
 
@@ -244,6 +252,27 @@ class Map:
         """Removes rows in one batch, and returns for each key whether it had one. See `execute_all`."""
         return complete(self._rows.remove_all(keys))
 
+    def remove_where(self, where: str, *, parameters: Parameters = None) -> int:
+        """Removes the rows that satisfy an SQL condition, without confirmation, and returns their number.
+
+        A row that changes after it has matched stays. After an error some rows are gone, and the call can be repeated.
+        """
+        return complete(self._rows.remove_where(where, parameters=parameters))
+
+    def set_label(self, key: Key, label: str, value: Any, *, previous: Any = None, affinity: Key | None = None) -> bool:
+        """Sets a label of one row, unless somebody else has set it. Returns False if it had this value already.
+
+        The audit log records who did it. It needs the grant `label`. For many rows, use `update_all`.
+
+        Args:
+            value: The new value. None takes the label back.
+            previous: The value that the label has now, in order to correct it.
+
+        Raises:
+            ConflictError: The label has another value than `previous`.
+        """
+        return complete(self._rows.set_label(key, label, value, previous=previous, affinity=affinity))
+
     def execute(
         self, key: Key, update: str, *, parameters: Parameters = None, affinity: Key | None = None
     ) -> StoredRow:
@@ -374,6 +403,48 @@ class Map:
         """
         complete(self._rows.backfill(recompute=recompute))
 
+    def score(
+        self,
+        binding: str,
+        *,
+        where: str | None = None,
+        parameters: Parameters = None,
+        include_decided: bool = False,
+        wait: bool = True,
+    ) -> Job:
+        """Scores the stored rows with a binding, such as those that were written before it was applied.
+
+        It is a job, which continues if this call is interrupted. It decides no row, and needs the grant `admin`.
+
+        Args:
+            where: An SQL condition that selects the rows. Default: all.
+            include_decided: Also replaces the scores that a decision was based on, which are then lost.
+
+        Raises:
+            JobError: With `wait`, if the job has refused rows, or is not done.
+
+        Example::
+
+            payments.score("fraud", where="fraud IS NULL").done
+        """
+        call = self._rows.score(binding, where=where, parameters=parameters, include_decided=include_decided, wait=wait)
+        return complete(call)
+
+    def correct(self, where: str | None, update: str, *, parameters: Parameters = None) -> Job:
+        """Corrects stored events whose data was wrong, and then rebuilds the live windows if they have counted them.
+
+        A corrected row keeps its features, scores and decisions, and gets the time of the correction in `__corrected`.
+        The arguments and the grants are those of `execute_where`. Returns the job of the update.
+
+        Raises:
+            JobError: One of the two jobs has refused rows, or is not done. Call `rebuild` after mending that.
+
+        Example::
+
+            payments.correct("currency = 'JPY'", "SET amount = amount / 100")
+        """
+        return complete(self._rows.correct(where, update, parameters=parameters))
+
     def rebuild(
         self, values: Entities | None = None, *, entity: str | None = None, force: bool = False, wait: bool = True
     ) -> Job:
@@ -445,6 +516,18 @@ class Map:
         """
         return complete(self._rows.erase(values, entity=entity, also=also, wait=wait))
 
+    @property
+    def schema(self) -> pa.Schema:
+        """The names and the Arrow types of the columns that `query` returns now: the key, columns, features and scores.
+
+        `Grid.spec` gives the map's definition.
+        """
+        return complete(self._rows.schema())
+
+    def head(self, n: int = 5) -> pd.DataFrame:
+        """Any `n` rows as a pandas frame, to look at. A map has no order: for the first by a column, use `Grid.sql`."""
+        return complete(self._rows.head(n))
+
     def size(self) -> int:
         """The number of rows."""
         return complete(self._rows.size())
@@ -489,6 +572,13 @@ class Map:
                 )
             )
         )
+
+    def __len__(self) -> int:
+        return self.size()
+
+    def __bool__(self) -> bool:
+        """Always true, so that `if payments:` neither asks the cluster nor takes an empty map for none."""
+        return True
 
     def __repr__(self) -> str:
         return f"<embergrid.Map {self.name}>"

@@ -1,7 +1,6 @@
 """A deployed version: the columns that it reads and gives."""
 
 import re
-import warnings
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
@@ -11,7 +10,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from . import _explanation, _native
+from . import _advice, _explanation, _native
 from ._columns import Column, feature_kind, to_table
 from ._frames import Frame, listed
 from ._session import Session
@@ -234,4 +233,4 @@ async def move_alias(session: Session, name: str, alias: str, version: int, forc
     changes = await session.run((await session.client()).set_alias(name, alias, version, force))
     # The first one is the move itself.
     for change in changes[1:]:
-        warnings.warn(change, stacklevel=2)
+        _advice.warn(change)

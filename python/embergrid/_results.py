@@ -7,6 +7,8 @@ from typing import Any, Literal
 import pandas as pd
 import pyarrow as pa
 
+from ._advice import in_python
+from ._columns import to_pandas
 from ._values import Key, Row
 
 type EventKind = Literal["snapshot", "added", "updated", "removed"]
@@ -63,6 +65,8 @@ class Put:
         unscored: By score column, why it is null.
         too_late: Whether the row came too late to get rolling features.
         missed: Whether a read of its context was missed. Those columns are null, and `__context` names the sections.
+        features: With `put(features=True)`: by column, the row's rolling features, context and computed columns. None
+            otherwise, and if another write has replaced or removed the row before they were read.
     """
 
     version: int
@@ -71,6 +75,7 @@ class Put:
     unscored: dict[str, str]
     too_late: bool
     missed: bool
+    features: Row | None = field(default=None, kw_only=True)
 
 
 @dataclass(slots=True)
@@ -132,7 +137,7 @@ class Job:
         kind: `score`, `backfill`, `update`, `backtest`, `rebuild`, `erasure` or `verification`.
         state: `running`, `paused`, `done`, `cancelled` or `failed`.
         total: The number of rows to process; an estimate until the job is done.
-        uncounted_rows: The number of rows in which `map correct` has changed a column that windows have counted.
+        uncounted_rows: The number of rows in which `Map.correct` has changed a column that windows have counted.
         reason: Why it has failed, has paused by itself, or makes no progress.
         refusal: The error of one of the `refused` rows.
         started_by: The user who has started it; None if the cluster had no users.
@@ -185,7 +190,17 @@ class Applied:
     outcome: Literal["created", "changed", "unchanged"]
     diff: list[str]
     changes: list[str]
-    token: str | None = field(default=None, repr=False)
+    token: str | None = None
+
+    def __post_init__(self) -> None:
+        self.changes = [in_python(change) for change in self.changes]
+
+    def __repr__(self) -> str:
+        """The outcome, as the command prints it. It never shows the token."""
+        head = f"{self.resource['kind']} {self.resource['name']}: {self.outcome}"
+        # The diff of a new resource only repeats its spec.
+        diff = [] if self.outcome == "created" else self.diff
+        return "\n  ".join([head, *diff, *self.changes])
 
 
 @dataclass(slots=True)
@@ -226,7 +241,7 @@ class Event:
         version: The row's version.
         affinity: The key's affinity, if it has one.
         cause: For `removed`: `expired` or `evicted` if the grid has removed the row by itself, else None.
-        partition: For `unavailable`: the number of the partition, as in `embergrid cluster status --partitions`.
+        partition: For `unavailable`: the number of the partition, as in `Grid.status(partitions=True)`.
     """
 
     kind: EventKind | Literal["overrun", "unavailable"]
@@ -256,12 +271,12 @@ class Rows:
         return self._table
 
     def to_pandas(self) -> pd.DataFrame:
-        """The rows as a pandas frame. Integers with nulls become `Int64`, so that none is rounded."""
-        frame = self._table.to_pandas()
-        for name, column in zip(self._table.column_names, self._table.columns, strict=True):
-            if column.null_count and pa.types.is_integer(column.type):
-                frame[name] = column.cast(pa.int64()).to_pandas(types_mapper=lambda _: pd.Int64Dtype())
-        return frame
+        """The rows as a pandas frame.
+
+        Integers and bools with nulls become `float64` with NaN, which scikit-learn and LightGBM take everywhere. If
+        that would round an integer, the column is `Int64` instead.
+        """
+        return to_pandas(self._table)
 
     def to_polars(self) -> Any:
         """The rows as a polars frame."""
@@ -279,4 +294,4 @@ class Rows:
         yield from self._table.to_pylist()
 
     def __repr__(self) -> str:
-        return f"{len(self):,} rows\n{self._table.slice(0, 5).to_pandas()}"
+        return f"{len(self):,} rows\n{to_pandas(self._table.slice(0, 5))}"

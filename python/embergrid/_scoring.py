@@ -2,9 +2,9 @@
 
 import hashlib
 from collections.abc import Mapping
-from typing import Any
 
 from . import _native
+from ._definitions.bindings import BindingSpec
 from ._frames import listed
 from ._model import CONFIDENCE, ModelVersion, Score
 from .errors import InvalidError
@@ -49,12 +49,12 @@ def binding_name(map_name: str, scores: list[str]) -> str:
     return f"{map_name[: MAX_NAME - 9]}-{hashlib.sha256(repr((map_name, scores)).encode()).hexdigest()[:8]}"
 
 
-def features(spec: Mapping[str, Any], version: ModelVersion, key: str) -> dict[str, str]:
+def features(spec: BindingSpec, version: ModelVersion, key: str) -> dict[str, str]:
     """The expressions of a spec, and one for the key, as far as this version reads them."""
-    return {name: text for name, text in {key: KEY, **spec.get("features", {})}.items() if name in version.features}
+    return {name: text for name, text in {key: KEY, **spec.features}.items() if name in version.features}
 
 
-def outputs(spec: Mapping[str, Any], held: Mapping[str, str], scores: Mapping[str, Score]) -> dict[str, str]:
+def outputs(spec: BindingSpec, held: Mapping[str, str], scores: Mapping[str, Score]) -> dict[str, str]:
     """The outputs of a spec, with these scores. A column that has `held` the same keeps its spelling."""
     changed = {column: each.selector for column, each in scores.items() if not each.matches(held.get(column, ""))}
-    return {**spec.get("outputs", {}), **changed}
+    return {**spec.outputs, **changed}

@@ -166,7 +166,7 @@ class Query:
         return complete(self._query.to_arrow())
 
     def to_pandas(self) -> pd.DataFrame:
-        """All rows as a pandas frame. Integers with nulls become `Int64`, so that none is rounded."""
+        """All rows as a pandas frame. `Rows.to_pandas` says what becomes of nulls."""
         return Rows(self.to_arrow()).to_pandas()
 
     def to_polars(self) -> Any:

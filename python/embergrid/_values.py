@@ -1,5 +1,7 @@
 """Single values. The extension converts None, bool, int, float, str and bytes; this module converts the rest."""
 
+import re
+from contextlib import suppress
 from datetime import UTC, date, datetime, timedelta, tzinfo
 from decimal import Decimal
 from typing import Any, Literal
@@ -15,12 +17,15 @@ type Key = int | str | bytes | UUID
 type Row = dict[str, Any]
 type Zone = str | tzinfo | None
 type TimeUnit = Literal["s", "ms", "us", "ns"] | None
-type Seconds = float | timedelta
+#: A number of seconds, a `timedelta`, or a text with its unit such as `"24h"`.
+type Seconds = float | timedelta | str
 
 #: A 64-bit float holds every integer up to this magnitude.
 EXACT_INTEGER = 2**53
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 MILLISECOND = timedelta(milliseconds=1)
+#: The units of a duration in a resource file, in milliseconds.
+UNITS_MS = {"ms": 1, "s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000, "w": 604_800_000}
 ZONE_HINT = 'say where the clock stood: timezone="UTC", or timezone="Europe/Paris"'
 
 
@@ -97,9 +102,27 @@ def from_epoch_ms(milliseconds: int) -> datetime:
     return EPOCH + milliseconds * MILLISECOND
 
 
-def duration(name: str, value: Seconds) -> timedelta:
+def duration(name: str, value: Seconds, *, allow_zero: bool = False) -> timedelta:
     """Reads the argument `name`, which must be positive and finite."""
-    seconds = value.total_seconds() if isinstance(value, timedelta) else float(value)
-    if not 0 < seconds < timedelta.max.total_seconds():
+    given = parse_duration(name, value) if isinstance(value, str) else value
+    seconds = given.total_seconds() if isinstance(given, timedelta) else float(given)
+    if not 0 <= seconds < timedelta.max.total_seconds() or (seconds == 0 and not allow_zero):
         raise InvalidError(f"{name}={value!r} is not a duration", "give seconds above 0, or a timedelta")
     return timedelta(seconds=seconds)
+
+
+def parse_duration(name: str, text: str) -> timedelta:
+    """Reads the argument `name` as resource files spell a duration."""
+    found = re.fullmatch(r"([0-9]+)([a-z]+)", text)
+    if found and found[2] in UNITS_MS:
+        with suppress(OverflowError):
+            return int(found[1]) * UNITS_MS[found[2]] * MILLISECOND
+    hint = f'write an integer and one of {", ".join(UNITS_MS)}, such as "24h"; or give a timedelta'
+    raise InvalidError(f"{name}={text!r} is not a duration", hint)
+
+
+def format_duration(value: timedelta) -> str:
+    """Spells whole milliseconds as the grid does: in the largest unit that divides them, up to days."""
+    milliseconds = value // MILLISECOND
+    unit = next(unit for unit in ("d", "h", "m", "s", "ms") if milliseconds % UNITS_MS[unit] == 0)
+    return f"{milliseconds // UNITS_MS[unit]}{unit}"

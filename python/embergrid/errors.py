@@ -3,11 +3,15 @@
 import json
 from typing import Any
 
+from ._advice import in_python
+
 
 class Error(Exception):
     """Base of all exceptions. `message` says what happened and where, `hint` what to do."""
 
     def __init__(self, message: str, hint: str | None = None) -> None:
+        message = in_python(message)
+        hint = hint and in_python(hint)
         super().__init__(f"{message} ({hint})" if hint else message)
         self.message = message
         self.hint = hint
@@ -165,7 +169,7 @@ class JobError(Error):
         if job.kind == "update":
             hint = "another job would update its finished rows again"
         if job.state == "paused":
-            hint = f"`resume_job({job.id})` continues it"
+            hint = f"`grid.resume_job({job.id})` continues it"
         if job.state == "done" and job.erasure and (rows := job.erasure.counts["later_rows"]):
             what = f"has left the rows that the erased entities have written meanwhile: {rows:,}"
             hint = "stop their writes, and erase them again"

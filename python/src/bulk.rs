@@ -14,6 +14,7 @@ use pyo3::prelude::*;
 use crate::{
     backfill,
     columns::{InputColumn, Packer},
+    progress::{Progress, Step},
     scores::Scores,
     value,
 };
@@ -106,6 +107,7 @@ pub(crate) async fn load(
     columns: Vec<(String, InputColumn)>,
     time_unit: Option<TimeUnit>,
     options: LoadArguments,
+    progress: Progress,
 ) -> Result<LoadedFrame> {
     let description = map.description();
     let schema = description.require_schema()?;
@@ -121,13 +123,21 @@ pub(crate) async fn load(
         let Some(patcher) = &patcher else { return Ok((key, LoadValue::Row(packed))) };
         patcher.patch(key, &assigned, packed.into()).map(|(key, patch)| (key, LoadValue::Patch(patch)))
     });
-    let loaded = Loader::new(map.clone(), plan.clone(), LoadInput::Rows).run(&mut rows).await?;
+
+    let total = keys.rows as u64;
+    let mut done = 0;
+    let mut on_answered = |rows: usize| {
+        done += rows as u64;
+        progress.report(Step { job: None, done: Some(done), total: Some(total) });
+    };
+    let loader = Loader::new(map.clone(), plan.clone(), LoadInput::Rows);
+    let loaded = loader.run_with_progress(&mut rows, &mut on_answered).await?;
 
     let mut frame = LoadedFrame::new(&loaded);
     let puts = Vec::from_iter(loaded.results.into_iter().map(|result| result?.applied()));
     if options.replay && loaded.report.is_ready_for_replay() {
         // A job takes no idempotency key. `false` asks for a plain backfill, without recomputing.
-        frame.unreplayed = backfill::run(&client, &map.without_idempotency_key(), false).await?;
+        frame.unreplayed = backfill::run(&client, &map.without_idempotency_key(), false, &progress).await?;
         let rows = read_back(&map, schema, &keys, &packer, &puts).await?;
         frame.scores = Scores::of_rows(&map.description(), &rows, options.lineage)?;
     } else if !options.update {

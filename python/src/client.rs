@@ -20,6 +20,7 @@ use crate::{
     describe::{BindingInfo, ModelInfo},
     map::Map,
     processor::job_json,
+    progress::Progress,
     runtime::{Call, ForkSafe},
     sql::{Dicts, SqlRows, Statement, transpose},
     token::SuppliedToken,
@@ -152,18 +153,12 @@ impl Client {
     }
 
     /// Gives the job once it no longer runs.
-    fn wait_for_job(&self, job: u32) -> Call {
+    fn wait_for_job(&self, job: u32, progress: &Progress) -> Call {
         let client = self.0.clone();
-        Call::new(async move { backfill::wait(&client, client.job(job).await?).await.map(job_json) })
-    }
-
-    #[pyo3(signature = (name, schema, force = false))]
-    fn create_map(&self, name: String, schema: String, force: bool) -> Call {
-        let client = self.0.clone();
-        Call::new(async move {
-            let applied = client.create_map_with(&name, Some(&schema), force).await?;
-            Ok((applied.outcome.name(), applied.changes))
-        })
+        let progress = progress.share();
+        Call::new(
+            async move { backfill::wait(&client, client.job(job).await?, &progress).await.map(job_json) },
+        )
     }
 
     /// Drops a map. It first deletes the map's bindings (each ties a model to the map), which would block
@@ -175,13 +170,6 @@ impl Client {
                 client.delete_binding(&binding.name).await?;
             }
             client.drop_map(&name).await
-        })
-    }
-
-    fn apply_binding(&self, definition: String) -> Call {
-        let client = self.0.clone();
-        Call::new(async move {
-            client.apply_binding(&definition).await.map(|(applied, unscored)| (applied.changes, unscored))
         })
     }
 

@@ -11,7 +11,7 @@ use pyo3::{prelude::*, pybacked::PyBackedBytes};
 
 use crate::{
     exception,
-    value::{Value, float},
+    value::{Value, float, for_column},
 };
 
 /// A column from Python. It can be read without the GIL.
@@ -119,7 +119,7 @@ impl<'s> Packer<'s> {
         for (at, column) in self.columns.iter().filter(|(at, _)| is_wanted(*at)) {
             let value =
                 column.get(row).map_err(|error| in_column(error, &self.schema.columns()[*at].name))?;
-            builder.set(*at, value)?;
+            builder.set(*at, for_column(value, || Some(self.schema.columns()[*at].kind)))?;
         }
         Ok(builder)
     }

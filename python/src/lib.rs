@@ -16,6 +16,7 @@ mod lineage;
 mod map;
 mod parameters;
 mod processor;
+mod progress;
 mod runtime;
 mod scores;
 mod sql;
@@ -35,6 +36,7 @@ mod _native {
         label::{canonical_label, positive_class},
         map::Map,
         parameters::{Sql, parameters_json},
+        progress::Progress,
         runtime::{Call, Completions, Runtime, Task},
         sql::{SqlRows, Statement},
         subscription::Subscription,

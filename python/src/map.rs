@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use embergrid_base::row::Builder;
+use embergrid_base::row::{Builder, label::time_columns, with_affinity};
 use embergrid_client::{
     Condition, Description, Error, Invocation, Key, Kind, Put, PutOptions, Result, Row, RowRef, RowVersion,
     Scalar, Score, Subscribe, TimeUnit, Timestamp, UpdateJobOptions, resource::Json,
@@ -27,6 +27,7 @@ use crate::{
     lineage::{self, Provenance},
     parameters::Sql,
     processor::{by_key, invoked, job_json},
+    progress::Progress,
     runtime::{Call, ForkSafe},
     subscription::Subscription,
     value::{self, PyKey, PyRow, PyTimeUnit, Value},
@@ -79,6 +80,30 @@ impl Map {
     ) -> PyResult<Call> {
         let row = pack(&self.map.description(), &key.0, row, timezone, time_unit.0)?;
         Ok(self.put_raw(key, row, options))
+    }
+
+    /// Like `put`, and also gives the features of the stored row: see [`features_of_put`].
+    fn put_with_features(
+        &self,
+        key: PyKey,
+        row: &Bound<'_, PyDict>,
+        options: PyPutOptions,
+        timezone: &Bound<'_, PyAny>,
+        time_unit: PyTimeUnit,
+    ) -> PyResult<Call> {
+        let map = self.map.clone();
+        let description = map.description();
+        let row = pack(&description, &key.0, row, timezone, time_unit.0)?;
+
+        Ok(Call::new(async move {
+            let put = map.set_raw_with(key.0.clone(), row.clone(), options.try_into()?).await?;
+            let written = RowRef::trusted(schema(&description)?, &row)?;
+            let features = features_of_put(&map, key.0, written).await.map_err(|error| {
+                // `put` sends a row again after some classes of errors, and callers do after others.
+                Error::conflict(format!("the row is stored, but its features could not be read: {error}"))
+            })?;
+            Ok((PyPut(put), features))
+        }))
     }
 
     /// Stores the value of a plain map.
@@ -162,15 +187,17 @@ impl Map {
         columns: Vec<(String, InputColumn)>,
         time_unit: PyTimeUnit,
         options: LoadArguments,
+        progress: &Progress,
     ) -> Call {
         let target = (self.client.clone(), self.map.clone());
-        Call::new(bulk::load(target, keys, columns, time_unit.0, options))
+        Call::new(bulk::load(target, keys, columns, time_unit.0, options, progress.share()))
     }
 
-    fn backfill(&self, recompute: bool) -> Call {
+    fn backfill(&self, recompute: bool, progress: &Progress) -> Call {
+        let progress = progress.share();
         let client = self.client.clone();
         let map = self.map.clone();
-        Call::new(async move { backfill::run(&client, &map, recompute).await })
+        Call::new(async move { backfill::run(&client, &map, recompute, &progress).await })
     }
 
     fn get(&self, key: PyKey) -> Call {
@@ -204,6 +231,13 @@ impl Map {
     fn remove_all(&self, keys: Vec<PyKey>) -> Call {
         let map = self.map.clone();
         Call::new(async move { Ok(by_key(map.remove_all(keys).await?, |applied| applied)) })
+    }
+
+    /// Gives the number of removed rows.
+    fn remove_where(&self, predicate: &Sql) -> Call {
+        let map = self.map.clone();
+        let predicate = predicate.to_sdk();
+        Call::new(async move { Ok(map.remove_where(predicate).await?.removed) })
     }
 
     fn execute(&self, key: PyKey, update: &Sql) -> Call {
@@ -256,6 +290,12 @@ impl Map {
     fn size(&self) -> Call {
         let map = self.map.clone();
         Call::new(async move { map.size().await })
+    }
+
+    /// Gives the number of rows that lack the score of a binding.
+    fn unscored(&self, binding: String) -> Call {
+        let map = self.map.clone();
+        Call::new(async move { map.unscored(&binding).await })
     }
 
     fn query(&self, predicate: &Sql, limit: Option<u64>) -> Call {
@@ -311,6 +351,43 @@ impl Map {
     }
 }
 
+/// Reads the features of a row that was just `written`, since the reply to a put has none. Returns `None` if
+/// another write has removed the row in between, or has given it other values, and so other features.
+async fn features_of_put(
+    map: &embergrid_client::Map,
+    key: Key,
+    written: RowRef<'_>,
+) -> Result<Option<PyFeatures>> {
+    let Some(row) = map.get_raw(with_affinity(key, written)?).await? else {
+        return Ok(None);
+    };
+
+    // An event keeps the features of its first write, whatever happens to its labels.
+    let description = map.description();
+    if description.event_time.is_some() {
+        return Ok(Some(PyFeatures(row)));
+    }
+
+    // The row's version would not do here: a score that follows the write changes that too.
+    let stored = row.columns()?;
+    let labels = &description.labels;
+    for (at, column) in written.schema().columns().iter().enumerate() {
+        // No feature reads a label, and the grid fills in its times, `LABEL_at` and `LABEL_changes`.
+        let is_label = labels.iter().any(|label| {
+            *label == column.name || time_columns(label).iter().any(|(name, _)| *name == column.name)
+        });
+        if column.is_stored
+            && !is_label
+            && !column.is_generated()
+            && let Some(stored_at) = stored.schema().column(&column.name)
+            && !written.value(at).is_identical(stored.value(stored_at))
+        {
+            return Ok(None);
+        }
+    }
+    Ok(Some(PyFeatures(row)))
+}
+
 /// In Python `(ttl, if_absent, if_present, if_version)`.
 #[derive(FromPyObject)]
 struct PyPutOptions(Option<Duration>, bool, bool, Option<u64>);
@@ -341,14 +418,17 @@ fn pack(
     timezone: &Bound<'_, PyAny>,
     time_unit: Option<TimeUnit>,
 ) -> PyResult<Bytes> {
-    let mut builder = Builder::new(schema(map).map_err(exception)?).with_time_unit(time_unit);
+    let schema = schema(map).map_err(exception)?;
+    let mut builder = Builder::new(schema).with_time_unit(time_unit);
     for (name, object) in row {
         let name = name.cast_into::<PyString>().or_else(|other| other.into_inner().str())?;
         let name = name.to_str()?;
         let value = Value::read(&object, timezone)?.map_err(|error| exception(in_column(error, name)))?;
         let taken = match map.key_name.as_deref() == Some(name) {
             true => same_key(key, value.scalar()).map_err(|error| in_column(error, name)),
-            false => builder.set_named(name, value.scalar()),
+            false => {
+                builder.set_named(name, value::for_column(value.scalar(), || Some(schema.named(name)?.kind)))
+            }
         };
         taken.map_err(exception)?;
     }

@@ -6,7 +6,7 @@
 //! a batch can go on.
 
 use embergrid_base::row::VectorRef;
-use embergrid_client::{Error, IntoKey, Key, Result, Row, Scalar, TimeUnit, Timestamp};
+use embergrid_client::{Error, IntoKey, Key, Kind, Result, Row, Scalar, TimeUnit, Timestamp};
 use embergrid_types::KeyRef;
 use pyo3::{
     IntoPyObjectExt,
@@ -91,6 +91,16 @@ pub(crate) fn refusal<T>(py: Python<'_>, converted: PyResult<T>) -> PyResult<Res
 
 fn values(py: Python<'_>) -> PyResult<Bound<'_, PyModule>> {
     py.import("embergrid._values")
+}
+
+/// The value to store in a column whose type `kind` returns. A frame has the values of a nullable `bool` as
+/// the floats 0 and 1, so such a column takes them back.
+#[inline]
+pub(crate) fn for_column(value: Scalar<'_>, kind: impl Fn() -> Option<Kind>) -> Scalar<'_> {
+    match value {
+        Scalar::F64(number @ (0.0 | 1.0)) if kind() == Some(Kind::Bool) => Scalar::Bool(number == 1.0),
+        _ => value,
+    }
 }
 
 /// Converts a float. NaN becomes null, as it stands for a missing value in a data frame.

@@ -10,6 +10,7 @@ from examples import assert_close
 from sklearn.linear_model import LogisticRegression, Ridge
 
 import embergrid
+from embergrid import Column, Key, Score
 from embergrid._model import ModelVersion
 
 X = pd.DataFrame({"x": np.linspace(-2, 2, 90)}).rename_axis("id")
@@ -122,8 +123,8 @@ def test_classes_cannot_contradict_the_model(promote):
 
 def test_a_binding_from_a_file_gains_a_column_and_keeps_its_features(grid, name, promote, bind):
     promote(classifier("a", "b", "c"))
-    scores = [{"name": "a", "type": "f64"}]
-    grid.create_map(name, key={"name": "id", "type": "i64"}, columns=[{"name": "x", "type": "f64"}], scores=scores)
+    scores = [Score("a", "f64")]
+    grid.create_map(name, key=Key("id", "i64"), columns=[Column("x", "f64")], scores=scores)
     binding = {"model": f"{name}@champion", "features": {"x": "-x"}, "outputs": {"a": "probabilities.a"}}
     requests.put(f"http://{grid.address}/v1/maps/{name}/bindings/{name}-a", json=binding).raise_for_status()
     with pytest.warns(UserWarning, match="altered the"):

@@ -1,6 +1,7 @@
 """Shadows and backtests, against scikit-learn, numpy and pandas."""
 
 import time
+from dataclasses import replace
 
 import examples
 import numpy as np
@@ -13,7 +14,18 @@ from sklearn import metrics
 from sklearn.calibration import calibration_curve
 from xxhash import xxh3_64_intdigest
 
-from embergrid import ConflictError, InvalidError, NotFoundError
+from embergrid import (
+    BindingSpec,
+    Column,
+    ConflictError,
+    Decision,
+    InvalidError,
+    Key,
+    MapSpec,
+    NotFoundError,
+    Rule,
+    Score,
+)
 
 SIDES = {"baseline": "old", "candidate": "new"}
 THRESHOLD = 0.625
@@ -24,13 +36,13 @@ METRICS = {
     "recall": lambda label, score: metrics.recall_score(label, score >= THRESHOLD),
     "brier": metrics.brier_score_loss,
 }
-DECISION = {
-    "column": "decision",
-    "rule_column": "rule",
-    "rules": [{"name": "high", "when": "risk > 0.7", "then": "decline"}],
-    "otherwise": "approve",
-    "fallback": "review",
-}
+DECISION = Decision(
+    "decision",
+    rule_column="rule",
+    rules=[Rule("high", when="risk > 0.7", then="decline")],
+    otherwise="approve",
+    fallback="review",
+)
 
 
 def echo(copies):
@@ -42,8 +54,8 @@ def echo(copies):
 
 
 def spec(name, feature="old", **changes):
-    scored = {"map": name, "model": "echo@1", "features": {"x": feature}, "outputs": {"risk": "y[0]"}}
-    return scored | {"deadline_ms": 60_000, "decision": DECISION} | changes
+    scored = BindingSpec(name, map=name, model="echo@1", features={"x": feature}, outputs={"risk": "y[0]"})
+    return replace(scored, **{"deadline": "60s", "decision": DECISION} | changes)
 
 
 def outcomes(scores):
@@ -69,16 +81,11 @@ def create(grid, address):
 
     def create(name, **changes):
         kinds = {"old": "f64", "new": "f64", "fraud": "bool"}
-        nullable = [{"name": column, "type": kind, "nullable": True} for column, kind in kinds.items()]
-        schema = {
-            "key": {"name": "id", "type": "i64", "affinity": "card"},
-            "columns": [{"name": "card", "type": "str"}, *nullable],
-            "scores": [
-                {"name": "risk", "type": "f32"},
-                *({"name": one, "type": "str"} for one in ("decision", "rule")),
-            ],
-        }
-        grid.apply({"map": {name: schema}, "binding": {name: spec(name, **changes)}})
+        nullable = [Column(column, kind, nullable=True) for column, kind in kinds.items()]
+        columns = [Column("card", "str"), *nullable]
+        scores = [Score("risk", "f32"), Score("decision", "str"), Score("rule", "str")]
+        key = Key("id", "i64", affinity="card")
+        grid.apply([MapSpec(name, key=key, columns=columns, scores=scores), spec(name, **changes)])
         return grid.map(name), grid.binding(name)
 
     return create
@@ -93,7 +100,7 @@ def tested(create, rows):
 
 @pytest.fixture(scope="module")
 def report(tested):
-    return tested.backtest(file=spec("tested", "new"), label="fraud", threshold=THRESHOLD)
+    return tested.backtest(spec("tested", "new"), label="fraud", threshold=THRESHOLD)
 
 
 def compare_until(binding, is_done):
@@ -145,7 +152,7 @@ def test_intervals_equal_a_jackknife_over_entities(report, rows):
 
 
 def test_a_slow_backtest_continues_over_several_pages(tested, rows):
-    report = tested.backtest(file=spec("tested", "new", model="echo@2"), label="fraud is true")
+    report = tested.backtest(spec("tested", "new", model="echo@2"), label="fraud is true")
     assert_describes(report, rows)
     assert (report.rows, report.quality.sampled) == (600, 600)
 
@@ -154,14 +161,14 @@ def test_undefined_figures_are_null_with_the_reason(tested):
     one_class = tested.backtest(label="fraud", where="not fraud")
     assert one_class.quality.metrics.isna().all(axis=None)
     assert "every label is false" in one_class.warnings[-1]
-    few = tested.backtest(file=spec("tested", "new - 2"), label="fraud", where="id < 15")
+    few = tested.backtest(spec("tested", "new - 2"), label="fraud", where="id < 15")
     assert few.quality.metrics.candidate.dropna().index.tolist() == ["roc_auc", "average_precision", "recall"]
     assert few.quality.metrics.low.isna().all()
     assert all(reason in str(few.warnings) for reason in ("no precision", "no Brier score", "too few entities"))
 
 
 def test_a_score_that_equals_the_threshold_is_positive(tested):
-    report = tested.backtest(file=spec("tested", "0 * new + 0.9"), label="fraud", threshold=0.9)
+    report = tested.backtest(spec("tested", "0 * new + 0.9"), label="fraud", threshold=0.9)
     assert report.quality.metrics.candidate["recall"] == 1
 
 
@@ -176,7 +183,7 @@ def test_bad_requests_are_refused(tested):
         ({"threshold": 0.5}, "need a label"),
         ({"where": "id < 0"}, "no rows"),
         ({"baseline": "best"}, "`served` or `stable`"),
-        ({"file": spec("tested", decision=None)}, "fills the columns"),
+        ({"candidate": spec("tested", decision=None)}, "fills the columns"),
     ]:
         with pytest.raises(InvalidError, match=message):
             tested.backtest(**options)
@@ -198,8 +205,8 @@ def test_rows_before_trained_until_are_left_out(grid, name, model, bind, frame):
 
 def test_a_shadow_compares_the_decisions_of_another_binding(grid, create, name, rows, address):
     stored, binding = create(name, decision=None)
-    grid.apply({"binding": {f"{name}-rules": {"map": name, "decision": DECISION}}})
-    binding.shadow(file=spec(name, "new", decision=None))
+    grid.apply(BindingSpec(f"{name}-rules", map=name, decision=DECISION))
+    binding.shadow(spec(name, "new", decision=None))
     stored.put_all(rows[:200])
     assert_describes(compare_until(binding, lambda report: report.compared == 200), rows[:200])
     live = requests.get(f"http://{address}/v1/bindings/{name}/compare?since=1h").json()
@@ -217,7 +224,7 @@ def test_a_failing_or_slow_shadow_leaves_the_replies_the_same(create, name, rows
         return stored.put_all(some.assign(id=some.id + first_key))[["risk", "decision", "rule"]]
 
     expected = replies(0)
-    binding.shadow(file=spec(name, "new"))
+    binding.shadow(spec(name, "new"))
     pd.testing.assert_frame_equal(replies(100), expected)
     report = compare_until(binding, lambda report: report.compared == 100)
     assert report.sides.failed.tolist() == [0, 40]

@@ -5,8 +5,7 @@ import time
 import pytest
 
 import embergrid
-
-SPEC = {"key": {"name": "id", "type": "i64"}, "columns": [{"name": "x", "type": "f64"}]}
+from embergrid import Column, FilesConnection, Key, MapSpec, SourceSpec
 
 
 def wait_until(is_so):
@@ -24,13 +23,15 @@ def test_a_source_is_listed_paused_resumed_and_reset(grid, name, tmp_path):
 
     log = tmp_path / "app.log"
     log.write_text('{"id": 1, "x": 0.5}\n')
-    connection = {"type": "files", "directory": str(tmp_path), "shared": True}
-    source = {"connection": name, "path": "*.log", "map": name}
-    grid.apply({"map": {name: SPEC}, "connection": {name: connection}, "source": {name: source}})
+    connection = FilesConnection(name, directory=str(tmp_path), shared=True)
+    source = SourceSpec(name, connection=name, path="*.log", map=name)
+    grid.apply([MapSpec(name, key=Key("id", "i64"), columns=[Column("x", "f64")]), connection, source])
     rows = grid.map(name)
     wait_until(lambda: (status()["state"], status()["records"], status()["lag"]["bytes"]) == ("running", 1, 0))
 
     assert grid.pause_connector(name)["status"]["state"] == "paused"
+    assert grid.connector(name)["status"]["state"] == "paused"
+    assert grid.spec(SourceSpec, name).path == "*.log"
     rows.remove(1)
     with log.open("a") as file:
         file.write('{"id": 2, "x": 1.5}\n')

@@ -3,6 +3,7 @@
 import asyncio
 import itertools
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 
 import duckdb
 import numpy as np
@@ -11,6 +12,7 @@ import pytest
 from sklearn.linear_model import LogisticRegression
 
 import embergrid
+from embergrid import Column, Computed, Context, Count, Distinct, Key, Lookup, MapSpec, Rolling, Sum, Windows
 
 pytestmark = pytest.mark.filterwarnings("error::UserWarning")
 
@@ -18,16 +20,16 @@ NOW = pd.Timestamp.now("UTC").floor("s")
 MINUTE, DAY = pd.Timedelta(minutes=1), pd.Timedelta(days=1)
 START = NOW - 60 * DAY
 
-KEY = {"name": "id", "type": "i64", "affinity": "card"}
-ROLLING = {"entity": "card", "time": "time", "keep": 1000}
+KEY = Key("id", "i64")
+ROLLING = Rolling("card", time="time", keep=1000)
 SALES = [
-    {"name": "sales", "agg": "count", "over": "7d"},
-    {"name": "revenue", "agg": "sum", "of": "amount", "over": "1d"},
-    {"name": "buyers", "agg": "distinct", "of": "card", "over": "1d"},
+    Count("sales", over="7d"),
+    Sum("revenue", of="amount", over="1d"),
+    Distinct("buyers", of="card", over="1d"),
 ]
-FRAUDS = {"entity": "shop", "on": "is_chargeback", "features": [{"name": "frauds", "agg": "count", "over": "7d"}]}
-CONTEXT = {"deadline_ms": 60_000, "windows": [{"entity": "shop", "features": SALES}, FRAUDS]}
-COMPUTED = [{"name": "rate", "expr": "1.0 * frauds / nullif(sales, 0)"}]
+FRAUDS = Windows("shop", on="is_chargeback", features=[Count("frauds", over="7d")])
+CONTEXT = Context(deadline="60s", windows=[Windows("shop", features=SALES), FRAUDS])
+COMPUTED = [Computed("rate", "1.0 * frauds / nullif(sales, 0)")]
 FEATURES = ["sales", "revenue", "buyers", "frauds", "rate"]
 
 
@@ -52,12 +54,12 @@ def export(rows):
 
 
 def test_a_schema_is_inferred_from_a_sample(grid, name):
-    create(grid, name, columns=[{"name": "amount", "type": "f32"}])
-    columns = {column["name"]: column for column in grid.get("map", name)["spec"]["columns"]}
-    assert [columns[each]["type"] for each in ["amount", "card", "time", "shop"]] == ["f32", "i64", "timestamp", "str"]
-    assert [bool(columns[each].get("nullable")) for each in ["card", "time", "shop"]] == [False, False, True]
-    assert [each for each, column in columns.items() if column.get("label")] == ["is_chargeback"]
-    assert create(grid, name, columns=[{"name": "amount", "type": "f32"}]).defined.outcome == "unchanged"
+    create(grid, name, columns=[Column("amount", "f32")])
+    columns = {column.name: column for column in grid.spec(MapSpec, name).columns}
+    assert [columns[each].type for each in ["amount", "card", "time", "shop"]] == ["f32", "i64", "timestamp", "str"]
+    assert [columns[each].nullable for each in ["card", "time", "shop"]] == [False, False, True]
+    assert [each for each, column in columns.items() if column.label] == ["is_chargeback"]
+    assert create(grid, name, columns=[Column("amount", "f32")]).defined.outcome == "unchanged"
 
 
 @pytest.mark.smoke
@@ -83,14 +85,12 @@ def test_live_writes_see_other_cards_and_their_labels(grid, name):
 
 
 def test_a_lookup_copies_columns_and_says_whether_it_found_the_row(grid, name):
-    shops = grid.create_map(
-        f"{name}-shops", key={"name": "shop", "type": "str"}, columns=[{"name": "age", "type": "i64"}]
-    )
+    shops = grid.create_map(f"{name}-shops", key=Key("shop", "str"), columns=[Column("age", "i64")])
     shops.put("a", {"age": 7})
-    lookup = {"name": "seller", "map": shops.name, "key": "shop", "columns": ["age"]}
+    lookup = Lookup("seller", map=shops.name, key="shop", columns=["age"])
     orders = pd.DataFrame({"id": range(3), "shop": ["a", "b", None]})
-    context = {"deadline_ms": 60_000, "lookups": [lookup]}
-    stored = grid.create_map(name, key={"name": "id", "type": "i64"}, sample=orders, context=context)
+    context = Context(deadline="60s", lookups=[lookup])
+    stored = grid.create_map(name, key=Key("id", "i64"), sample=orders, context=context)
     stored.put_all(orders)
     found = [(row["seller"], row["seller_age"]) for row in map(stored.get, range(3))]
     assert found == [(True, 7), (False, None), (False, None)]
@@ -100,8 +100,8 @@ def test_a_lookup_copies_columns_and_says_whether_it_found_the_row(grid, name):
 @pytest.mark.parametrize(
     "changes",
     [
-        {"computed": [{"name": "leak", "expr": "is_chargeback_at IS NULL"}]},
-        {"rolling": ROLLING | {"features": [{"name": "leak", "agg": "count", "where": "is_chargeback", "over": "1d"}]}},
+        {"computed": [Computed("leak", "is_chargeback_at IS NULL")]},
+        {"rolling": replace(ROLLING, features=[Count("leak", where="is_chargeback", over="1d")])},
     ],
 )
 def test_a_definition_that_reads_a_label_is_refused(grid, name, changes):
@@ -126,7 +126,7 @@ def test_a_model_that_reads_a_label_is_not_deployed(grid, name, leak):
 
 
 def test_a_list_has_only_keys(grid, name):
-    blocked = grid.create_map(name, key={"name": "id", "type": "i64"})
+    blocked = grid.create_map(name, key=Key("id", "i64"))
     blocked.put_all(pd.DataFrame({"id": [4, 5]}))
     blocked.put(6, {})
     assert sorted(blocked.query().to_pandas().reset_index()["id"]) == [4, 5, 6]
@@ -315,7 +315,7 @@ def test_history_is_corrected_before_its_replay_and_rebuilt(grid, name):
 
 def test_an_erasure_returns_its_report(own_address):
     with embergrid.connect(own_address, timeout=120) as grid:
-        payments = create(grid, "payments", columns=[{"name": "shop", "type": "bytes"}])
+        payments = create(grid, "payments", columns=[Column("shop", "bytes")])
         for card, shop in enumerate([b"a", b"a", b"\xff", b"a"]):
             payments.put(card, payment(10 - card, card) | {"shop": shop})
         job = payments.erase(np.arange(2), also={"shop": b"\xff"})

@@ -2,15 +2,18 @@
 
 import json
 import urllib.request
+from dataclasses import replace
 
 import duckdb
 import pytest
 from test_connectors import wait_until
 
+from embergrid import BindingSpec, Decision, FilesConnection, Rule, SourceSpec
+
 RULES = [
-    {"name": "small", "when": "amount < 10", "then": "approve"},
-    {"name": "high", "when": "risk > 0.6", "then": "decline"},
-    {"name": "odd", "when": "risk > 0.3 or note = 'new'", "then": "review"},
+    Rule("small", when="amount < 10", then="approve"),
+    Rule("high", when="risk > 0.6", then="decline"),
+    Rule("odd", when="risk > 0.3 or note = 'new'", then="review"),
 ]
 
 
@@ -22,11 +25,8 @@ def noted(frame):
 @pytest.fixture
 def orders(grid, name, bind, noted):
     bind(noted)
-    stored, [binding] = grid.get("map", name), [one for one in grid.resources("binding") if one["spec"]["map"] == name]
-    stored["spec"]["scores"] += [{"name": "decision", "type": "str"}, {"name": "rule", "type": "str"}]
-    outcomes = {"otherwise": "approve", "fallback": "review"}
-    binding["spec"]["decision"] = {"column": "decision", "rule_column": "rule", "rules": RULES} | outcomes
-    grid.apply([stored, binding])
+    decision = Decision("decision", rule_column="rule", rules=RULES, otherwise="approve", fallback="review")
+    grid.apply(replace(grid.spec(BindingSpec, f"{name}-risk"), decision=decision))
     # Binding the model again must not drop the rules.
     return bind(noted)
 
@@ -35,8 +35,8 @@ def orders(grid, name, bind, noted):
 def test_decisions_equal_sql_over_the_rows(orders, noted):
     replied = orders.put_all(noted)
     rows = orders.query("true").to_arrow()
-    outcome = " ".join(f"when {rule['when']} then '{rule['then']}'" for rule in RULES)
-    rule = " ".join(f"when {rule['when']} then '{rule['name']}@2'" for rule in RULES)
+    outcome = " ".join(f"when {rule.when} then '{rule.then}'" for rule in RULES)
+    rule = " ".join(f"when {rule.when} then '{rule.name}@2'" for rule in RULES)
     query = f"select id, decision, rule, case {outcome} else 'approve' end, case {rule} else 'otherwise@2' end from t"
     compared = {row[0]: row[1:] for row in duckdb.from_arrow(rows).query("t", query).fetchall()}
     assert len(compared) == len(noted)
@@ -58,8 +58,8 @@ def test_one_write_has_its_decision_in_python_and_over_http(orders, name, addres
 
 def test_rows_of_a_file_source_are_decided(grid, orders, name, tmp_path):
     (tmp_path / "orders.log").write_text('{"id": 1, "amount": 1.0, "country": "DE", "note": null}\n')
-    connection = {"type": "files", "directory": str(tmp_path), "shared": True}
-    grid.apply({"connection": {name: connection}, "source": {name: {"connection": name, "path": "*.log", "map": name}}})
+    connection = FilesConnection(name, directory=str(tmp_path), shared=True)
+    grid.apply([connection, SourceSpec(name, connection=name, path="*.log", map=name)])
     wait_until(lambda: orders.size() == 1)
     [row] = orders.query("true").to_arrow().to_pylist()
     assert (row["decision"], row["rule"]) == ("approve", "small@2")

@@ -5,7 +5,6 @@ import json
 import os
 import shutil
 import subprocess
-import tomllib
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -19,7 +18,7 @@ import xgboost
 from sklearn.linear_model import Ridge
 
 import embergrid
-from embergrid import ConflictError, DeniedError, InvalidError, NotFoundError
+from embergrid import BindingSpec, Column, ConflictError, DeniedError, InvalidError, Key, MapSpec, NotFoundError
 
 COUNTER = Path(__file__).parents[2] / "models/processors/counter.wasm"
 FRAME, FRAUD = examples.payments()
@@ -67,7 +66,7 @@ def notebook():
             trained = booster(n_estimators=3, n_jobs=1, verbosity=0).fit(AMOUNTS, AMOUNTS.amount * 0.02)
             grid.deploy("fee", trained, sample=AMOUNTS.head(20), trained_until="2026-01-31")
         grid.deploy_processor("counter", COUNTER, alias="live")
-        grid.apply(tomllib.loads(DEFINITIONS))
+        grid.apply(embergrid.from_toml(DEFINITIONS))
         yield grid
 
 
@@ -176,7 +175,7 @@ def test_an_export_replaces_the_earlier_one_and_keeps_other_files(exported, prod
     with pytest.raises(NotFoundError, match="no resource to export"):
         production.export(exported)
 
-    production.apply({"map": {"cache": {"kind": "plain"}}})
+    production.apply(MapSpec("cache", kind="plain"))
     (exported / "map.cache.toml").write_text("# Written by hand.\n")
     before = contents(exported)
     with pytest.raises(ConflictError, match="was not written by an export"):
@@ -193,9 +192,8 @@ def test_a_position_is_exported_as_the_class_that_it_stands_for(production, tmp_
     for classes in ["fraud", "legit"], ["chargeback", "fraud"]:
         trained = lightgbm.LGBMClassifier(n_estimators=2, verbose=-1).fit(AMOUNTS, np.where(FRAUD, *classes))
         if production.deploy("risk", trained, sample=AMOUNTS.head(20), alias="champion").version == 1:
-            schema = {"columns": [{"name": "amount", "type": "f64"}], "scores": [{"name": "p", "type": "f32"}]}
-            spec = {"map": "m", "model": "risk@champion", "outputs": {"p": "probabilities[0]"}}
-            production.apply({"map": {"m": schema | {"key": {"name": "id", "type": "i64"}}}, "binding": {"b": spec}})
+            production.apply(MapSpec("m", key=Key("id", "i64"), columns=[Column("amount", "f64")]))
+            production.apply(BindingSpec("b", map="m", model="risk@champion", outputs={"p": "probabilities[0]"}))
     assert 'p = "probabilities.fraud"' in (production.export(tmp_path).directory / "binding.b.toml").read_text()
 
 
@@ -229,7 +227,7 @@ def test_fetching_takes_a_grant_and_is_audited_and_users_stay_behind(exported, t
     with node_with(node__audit_file=str(audit)) as address:
         with embergrid.connect(address, timeout=120) as grid:
             grid.apply(exported)
-            users = grid.apply({"user": {name: {"grants": granted} for name, granted in grants.items()}})
+            users = grid.apply([embergrid.UserSpec(name, grants=granted) for name, granted in grants.items()])
         grids = {user.resource["name"]: embergrid.connect(address, token=user.token) for user in users}
 
         with pytest.raises(DeniedError, match="deploy:fee"):
@@ -253,16 +251,13 @@ def test_fetching_takes_a_grant_and_is_audited_and_users_stay_behind(exported, t
 def test_connectors_are_exported_and_backups_are_not(tmp_path):
     for directory in "lake/in", "vault":
         (tmp_path / directory).mkdir(parents=True)
-    files = {"type": "files", "shared": True}
-    definitions = {
-        "map": {"m": {"key": {"name": "id", "type": "i64"}, "columns": [{"name": "n", "type": "i64"}]}},
-        "connection": {
-            "lake": files | {"directory": str(tmp_path / "lake")},
-            "vault": files | {"directory": str(tmp_path / "vault"), "serves": "backups"},
-        },
-        "source": {"feed": {"map": "m", "connection": "lake", "path": "in/*.log"}},
-        "backup": {"daily": {"connection": "vault", "every": "1d", "keep": 1, "paused": True}},
-    }
+    definitions = [
+        MapSpec("m", key=Key("id", "i64"), columns=[Column("n", "i64")]),
+        embergrid.FilesConnection("lake", directory=str(tmp_path / "lake"), shared=True),
+        embergrid.FilesConnection("vault", directory=str(tmp_path / "vault"), shared=True, serves="backups"),
+        embergrid.SourceSpec("feed", map="m", connection="lake", path="in/*.log"),
+        embergrid.BackupSpec("daily", connection="vault", every="1d", keep=1, paused=True),
+    ]
     roots = json.dumps([str(tmp_path)])
     with node_with(connectors__roots=roots) as first, node_with(connectors__roots=roots) as second:
         source, target = (embergrid.connect(address, timeout=120) for address in (first, second))

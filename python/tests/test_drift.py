@@ -4,6 +4,7 @@ import json
 import os
 import subprocess
 import time
+from dataclasses import replace
 
 import lightgbm
 import numpy as np
@@ -13,6 +14,7 @@ import requests
 from scipy.stats import ks_2samp
 
 import embergrid
+from embergrid import BindingSpec
 
 NUMBERS = ["amount", "visits", "flag"]
 FEATURES = [*NUMBERS, "shop"]
@@ -142,9 +144,7 @@ def test_a_column_that_turns_null_shows_in_the_metrics(bound, address):
 @pytest.mark.parametrize("mode", ["sync", "async"])
 def test_only_live_writes_count(grid, bound, command, mode):
     rows, binding = bound()
-    resource = grid.get("binding", binding.name)
-    resource["spec"]["mode"] = mode
-    grid.apply([resource])
+    grid.apply(replace(grid.spec(BindingSpec, binding.name), mode=mode))
     rows.put_all(traffic(7, seed=1))
     rows.put_all(traffic(20, seed=2), history=True)
     rows.predict(1, {"amount": 1.0, "visits": 1, "flag": True, "shop": "s1"})
@@ -174,7 +174,7 @@ def test_a_candidate_has_its_own_reference_and_counts(grid, bound, booster):
 @pytest.mark.filterwarnings("ignore:the figures need")
 def test_a_write_on_which_the_canary_fails_counts_once(grid, bound):
     rows, binding = bound()
-    binding.shadow(file=grid.get("binding", binding.name)["spec"] | {"features": {"amount": "1 / (__key - __key)"}})
+    binding.shadow(replace(grid.spec(BindingSpec, binding.name), features={"amount": "1 / (__key - __key)"}))
     binding.canary(100)
     rows.put_all(traffic(30, seed=2))
     assert [binding.drift(candidate=side).attrs["rows"] for side in (False, True)] == [0, 30]
@@ -182,7 +182,7 @@ def test_a_write_on_which_the_canary_fails_counts_once(grid, bound):
 
 def test_a_candidate_cannot_replace_the_stable_reference(grid, bound):
     _, binding = bound()
-    binding.shadow(file=grid.get("binding", binding.name)["spec"] | {"features": {"amount": "amount * 100"}})
+    binding.shadow(replace(grid.spec(BindingSpec, binding.name), features={"amount": "amount * 100"}))
     with pytest.raises(embergrid.ConflictError, match="shares the reference"):
         binding.set_reference("true", candidate=True)
     binding.rollback()
@@ -194,7 +194,7 @@ def test_a_small_reference_is_refused_and_a_small_sample_is_not(grid, name, boun
     assert name not in [model["name"] for model in grid.resources("model")]
     assert grid.deploy(name, booster, sample=TRAINING.head(100)).drift.startswith("no drift report")
     rows, binding = bound(f"{name}@1")
-    with pytest.raises(embergrid.ConflictError, match="--reference"):
+    with pytest.raises(embergrid.ConflictError, match="`reference=FRAME`"):
         binding.drift()
     rows.put_all(TRAINING.head(1100))
     assert binding.set_reference("true") == 1100

@@ -14,6 +14,7 @@ import pyarrow as pa
 import pytest
 
 import embergrid
+from embergrid import Column, Key, UserSpec
 
 ROWS = 300
 #: The type and the values of each column. All are nullable.
@@ -73,8 +74,8 @@ NOT_PUSHED = [
 def database(grid):
     """The map `mixed`, and its rows in the table `copied`, with NULL for NaN."""
     draw = random.Random(0)
-    columns = [{"name": name, "type": kind, "nullable": True} for name, (kind, _) in COLUMNS.items()]
-    grid.create_map("mixed", key={"name": "id", "type": "i64"}, columns=columns)
+    columns = [Column(name, kind, nullable=True) for name, (kind, _) in COLUMNS.items()]
+    grid.create_map("mixed", key=Key("id", "i64"), columns=columns)
     rows = [{"id": id} | {name: draw.choice([*of, None]) for name, (_, of) in COLUMNS.items()} for id in range(ROWS)]
     # Python would write NaN as null.
     with urlopen(f"http://{grid.address}/v1/maps/mixed/rows", json.dumps(rows).encode()) as response:
@@ -175,7 +176,7 @@ def test_a_join_moves_the_hundredth_that_its_condition_keeps(grid, name, moved):
     )
     cards = pa.table({"id": range(7), "bank": list("aaabbbb")})
     for map_name, rows in (f"{name}-payments", payments), (f"{name}-cards", cards):
-        grid.create_map(map_name, key={"name": "id", "type": "i64"}, sample=rows).put_all(rows)
+        grid.create_map(map_name, key=Key("id", "i64"), sample=rows).put_all(rows)
     statement = f'SELECT count(bank) FROM "{name}-payments" JOIN "{name}-cards" c ON card = c.id WHERE amount >= ?'
     assert grid.duckdb().execute(statement, [4_950]).fetchall() == [(50,)]
     assert sum(map(len, moved)) == 50 + 7
@@ -183,7 +184,7 @@ def test_a_join_moves_the_hundredth_that_its_condition_keeps(grid, name, moved):
 
 def test_a_given_connection_reads_current_rows_and_reports_the_errors_of_the_grid(grid, name):
     def create(value):
-        return grid.create_map(name, key={"name": "id", "type": "i64"}, sample=[{"id": 1, "a": value}])
+        return grid.create_map(name, key=Key("id", "i64"), sample=[{"id": 1, "a": value}])
 
     rows, own = create(1), duckdb.connect()
     assert grid.duckdb(own) is own and own.execute(f"FROM {name}").fetchall() == []
@@ -211,11 +212,11 @@ def test_the_tables_are_the_maps_that_the_user_may_read_and_duckdb_can_tell_apar
             grid.create_map(name, kind="plain")
         with pytest.warns(UserWarning, match="`Twin`, `twin`"):
             assert grid.duckdb().execute("SHOW TABLES").fetchall() == [("open",), ("secret",)]
-        grid.create_map("cased", key={"name": "id", "type": "i64"}, columns=[{"name": "ID", "type": "i64"}])
+        grid.create_map("cased", key=Key("id", "i64"), columns=[Column("ID", "i64")])
         with pytest.warns(UserWarning, match="the maps"), pytest.warns(UserWarning, match="`cased` is left out"):
             assert ("cased",) not in grid.duckdb().execute("SHOW TABLES").fetchall()
-        users = {"admin": {"grants": ["all"]}, "reader": {"grants": ["read:open", "write:secret"]}}
-        tokens = {each.resource["name"]: each.token for each in grid.apply({"user": users})}
+        users = [UserSpec("admin", grants=["all"]), UserSpec("reader", grants=["read:open", "write:secret"])]
+        tokens = {each.resource["name"]: each.token for each in grid.apply(users)}
     with embergrid.connect(own_address, token=tokens["reader"], timeout=120) as grid:
         assert grid.duckdb().execute("SHOW TABLES").fetchall() == [("open",)]
 

@@ -192,7 +192,7 @@ def test_a_stored_row_is_explained_by_the_revision_that_scored_it(grid, address,
     assert [line.split()[0] for line in lines[4:]] == list(rows.explain(1, score="fraud").features.index)
 
     binding = grid.binding(stored["scored_by"]["binding"])
-    binding.shadow(model=f"{name}@1")
+    binding.shadow(f"{name}@1")
     binding.canary(percent=100)
     rows.put(3, row)
     binding.rollback()

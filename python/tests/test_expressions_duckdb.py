@@ -10,6 +10,8 @@ import duckdb
 import pandas as pd
 import pyarrow as pa
 
+from embergrid import Column, Key
+
 WORDS = ["", "a", "aaa", " Kim@Burner.Example ", "a,b,,c", "4000120001", "ΟΔΟΣ", "İﬁᾳé", "日本 x", "\ta_%"]
 ZONES = ["UTC", "Europe/Paris", "America/New_York", "Asia/Kolkata", "Australia/Lord_Howe"]
 #: A leap day, the turn of a year, and the hours in which clocks in Paris change.
@@ -164,8 +166,8 @@ def test_generated_expressions_give_what_duckdb_gives(grid, name):
     table, reference = rows(60), duckdb.connect()
     reference.execute("SET TimeZone = 'UTC'")
     reference.from_arrow(table).create(name)
-    single = {"name": "y", "type": "f32", "nullable": True}
-    grid.create_map(name, sample=table, key={"name": "id", "type": "i64"}, columns=[single]).put_all(table)
+    single = Column("y", "f32", nullable=True)
+    grid.create_map(name, sample=table, key=Key("id", "i64"), columns=[single]).put_all(table)
     for seed in range(200):
         draw = random.Random(seed)
         texts = [expression(draw, kind, draw.randint(1, 3)) for kind in [*OPERATIONS, "text", "bool"]]

@@ -9,10 +9,11 @@ import pytest
 from test_connectors import wait_until
 
 import embergrid
+from embergrid import Context, Count, FilesConnection, Key, Rolling, SinkSpec, Windows
 
 FAILS = "100 / items > 60"
 ROWS = pd.DataFrame({"id": [1, 2, 3], "card": "c", "shop": "s", "items": [1, 0, 1], "time": pd.Timestamp.now("UTC")})
-KEY = {"name": "id", "type": "i64", "affinity": "card"}
+KEY = Key("id", "i64", affinity="card")
 
 
 def metrics(grid) -> list[str]:
@@ -50,11 +51,10 @@ def test_a_subscription_counts_it_and_goes_on(grid, name):
 def test_windows_count_it_in_writes_and_in_backfills(grid, name):
     def define(count):
         def features(prefix):
-            each = {"agg": "count", "over": "1d"}
-            return [each | {"name": f"{prefix}{at}", "where": f"{FAILS} + {at}"} for at in range(count)]
+            return [Count(f"{prefix}{at}", over="1d", where=f"{FAILS} + {at}") for at in range(count)]
 
-        rolling = {"entity": "card", "time": "time", "features": features("own")}
-        context = {"deadline_ms": 60_000, "windows": [{"entity": "shop", "features": features("other")}]}
+        rolling = Rolling("card", time="time", features=features("own"))
+        context = Context(deadline="60s", windows=[Windows("shop", features=features("other"))])
         return grid.create_map(name, sample=ROWS, key=KEY, rolling=rolling, context=context)
 
     def is_counted(feature):
@@ -69,9 +69,9 @@ def test_windows_count_it_in_writes_and_in_backfills(grid, name):
 
 def test_a_sink_makes_a_dead_letter_of_it(grid, name, tmp_path):
     grid.create_map(name, sample=ROWS, key=KEY).put_all(ROWS)
-    connection = {"type": "files", "directory": str(tmp_path), "shared": True}
-    sink = {"connection": name, "map": name, "path": "out", "where": FAILS, "snapshot": True, "max_age": "1s"}
-    grid.apply({"connection": {name: connection}, "sink": {name: sink}})
+    connection = FilesConnection(name, directory=str(tmp_path), shared=True)
+    sink = SinkSpec(name, connection=name, map=name, path="out", where=FAILS, snapshot=True, max_age="1s")
+    grid.apply([connection, sink])
     wait_until(lambda: sum(len(pd.read_parquet(file)) for file in tmp_path.rglob("*.parquet")) == 2)
     (letter,) = grid.sql(f'SELECT error, record FROM "{name}-dead"')
     assert "divided by zero" in letter["error"] and b'"items":0' in letter["record"]

@@ -7,6 +7,7 @@ import pytest
 from sklearn.linear_model import LinearRegression
 
 import embergrid
+from embergrid import Column, Count, Key, Rolling, Score
 
 NOW = pd.Timestamp.now("UTC").floor("s")
 SAMPLE = pd.DataFrame({"amount": [1.0, 2.0, 3.0]})
@@ -20,15 +21,15 @@ def deploy(grid, name, factor):
 def payments(grid, name):
     grid.create_map(
         name,
-        key={"name": "id", "type": "i64", "affinity": "card"},
+        key=Key("id", "i64", affinity="card"),
         columns=[
-            {"name": "card", "type": "str"},
-            {"name": "time", "type": "timestamp"},
-            {"name": "amount", "type": "f64", "nullable": True},
-            {"name": "label", "type": "bool", "nullable": True, "label": True},
+            Column("card", "str"),
+            Column("time", "timestamp"),
+            Column("amount", "f64", nullable=True),
+            Column("label", "bool", nullable=True, label=True),
         ],
-        scores=[{"name": "risk", "type": "f64"}],
-        rolling={"entity": "card", "time": "time", "features": [{"name": "n", "agg": "count", "over": "1d"}]},
+        scores=[Score("risk", "f64")],
+        rolling=Rolling("card", time="time", features=[Count("n", over="1d")]),
     )
     deploy(grid, name, 1)
     return grid.score_on_write(name, key="id", model=f"{name}@champion", sample=SAMPLE, score="risk", deadline=60)
@@ -75,5 +76,8 @@ def test_a_null_score_says_why(payments, name):
     with pytest.warns(UserWarning, match=f"position 1: {reason}"):
         assert list(payments.put_all(frame)) == ["risk"]
     stored = payments.query().to_pandas().sort_values("id", ascending=False)
-    for result in (stored, payments.put_all(stored.drop(columns=["risk", "n", "__created", "__admitted_us"]), lineage=True)):
+    for result in (
+        stored,
+        payments.put_all(stored.drop(columns=["risk", "n", "__created", "__admitted_us"]), lineage=True),
+    ):
         assert result.iloc[:, -2:].fillna("").to_numpy().tolist() == [[f"{name}@1", ""], ["", reason]]

@@ -15,7 +15,7 @@ def test_subscribers_learn_which_partitions_are_down(tmp_path, monkeypatch):
         cluster = Cluster(stack, tmp_path)
         grid = stack.enter_context(embergrid.connect(cluster.addresses[0], timeout=120))
         notes = grid.create_map("notes", kind="plain")
-        status = grid.call("Status", partitions=True)
+        status = grid.status(partitions=True)
         victim = 1 if status["leader"] == "n2" else 2
         down = {each["partition"] for each in status["partitions"]["each"] if each["primary"] == f"n{victim}"}
 

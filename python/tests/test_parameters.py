@@ -12,6 +12,7 @@ import pyarrow as pa
 import pytest
 
 import embergrid
+from embergrid import Key
 
 NOON = datetime(2025, 3, 1, 12, tzinfo=UTC)
 INJECTION = "x' OR 'a' = 'a"
@@ -21,7 +22,7 @@ INJECTION = "x' OR 'a' = 'a"
 def people(grid, name):
     rows = pd.DataFrame({"id": range(4), "who": ["ann", "O'Hara", INJECTION, ":who"], "n": 0})
     rows["seen"] = [NOON + timedelta(days=id) for id in range(4)]
-    people = grid.create_map(name, key={"name": "id", "type": "i64"}, sample=rows)
+    people = grid.create_map(name, key=Key("id", "i64"), sample=rows)
     people.put_all(rows)
     return people
 

@@ -16,6 +16,7 @@ import pytest
 from examples import SMALL, assert_close
 
 import embergrid
+from embergrid import Column, Key
 
 COMMAND = Path(sysconfig.get_path("scripts"), "embergrid")
 
@@ -59,8 +60,24 @@ def test_the_context_notebook_shows_a_lift_and_no_skew(monkeypatch):
 
 
 def test_a_local_node_ends_with_a_process_that_is_killed():
-    script = "import embergrid, os; print(embergrid.local(timeout=120).address, flush=True); os.kill(os.getpid(), 9)"
+    script = (
+        "import embergrid, os; g = embergrid.local(timeout=120); print(g.address, flush=True); os.kill(os.getpid(), 9)"
+    )
     wait_until_closed(subprocess.run([sys.executable, "-c", script], stdout=subprocess.PIPE, text=True).stdout.strip())
+
+
+def test_a_local_node_ends_with_the_last_reference_to_it():
+    """As when a notebook's cells run again."""
+    grid = embergrid.local(timeout=120)
+    first = grid.address
+    notes = grid.create_map("notes", kind="plain")
+
+    grid = embergrid.local(timeout=120)
+    notes.put(1, b"the map still needs the first node")
+    notes = grid.create_map("notes", kind="plain")
+    wait_until_closed(first)
+    assert len(notes) == 0
+    grid.close()
 
 
 def test_connections_work_on_both_sides_of_a_fork(address, payments):
@@ -102,7 +119,7 @@ def test_a_handle_does_not_move_to_a_namesake_after_a_fork(grid, name):
 
 
 def test_forked_workers_start_their_own_jobs(grid, name):
-    counters = grid.create_map(name, key={"name": "id", "type": "i64"}, columns=[{"name": "n", "type": "i64"}])
+    counters = grid.create_map(name, key=Key("id", "i64"), columns=[Column("n", "i64")])
     counters.put(1, {"n": 0})
     for _ in range(2):
         fork = multiprocessing.get_context("fork")

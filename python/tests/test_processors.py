@@ -8,6 +8,7 @@ import pandas as pd
 import pytest
 
 import embergrid
+from embergrid import Key
 
 ROOT = Path(__file__).parents[2]
 
@@ -15,7 +16,7 @@ ROOT = Path(__file__).parents[2]
 @pytest.fixture
 def counters(grid, name):
     assert grid.deploy_processor("counter", ROOT / "models/processors/counter.wasm") == 1
-    return grid.create_map(name, key={"name": "id", "type": "i64"}, sample=pd.DataFrame({"id": [1], "n": [1]}))
+    return grid.create_map(name, key=Key("id", "i64"), sample=pd.DataFrame({"id": [1], "n": [1]}))
 
 
 @pytest.mark.smoke

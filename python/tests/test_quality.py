@@ -15,7 +15,7 @@ from sklearn import metrics
 from sklearn.linear_model import LogisticRegression, Ridge
 from xxhash import xxh3_64_intdigest
 
-from embergrid import InvalidError
+from embergrid import BindingSpec, Column, InvalidError, Key, MapSpec, Rollout, Score
 
 SIDES = ["baseline", "candidate"]
 FEATURES = ["km", "items"]
@@ -64,17 +64,20 @@ def create(grid, name, models):
     """Creates a map that version 1 of a model scores. `outputs` has the type and the output of each score."""
 
     def create(model, outputs, rollout=None):
-        columns = [{"name": column, "type": "f64"} for column in FEATURES] + [{"name": "courier", "type": "str"}]
+        columns = [*(Column(column, "f64") for column in FEATURES), Column("courier", "str")]
         for label, kind in ("minutes", "f64"), ("speed", "str"):
-            columns.append({"name": label, "type": kind, "nullable": True, "label": True})
-        schema = {
-            "key": {"name": "id", "type": "i64", "affinity": "courier"},
-            "columns": columns,
-            "scores": [{"name": column, "type": kind} for column, (kind, _) in outputs.items()],
-        }
-        spec = {"map": name, "model": f"{model}@1", "deadline_ms": 60_000, "rollout": rollout}
-        spec["outputs"] = {column: output for column, (_, output) in outputs.items()}
-        grid.apply({"map": {name: schema}, "binding": {name: spec}})
+            columns.append(Column(label, kind, nullable=True, label=True))
+        scores = [Score(column, kind) for column, (kind, _) in outputs.items()]
+        schema = MapSpec(name, key=Key("id", "i64", affinity="courier"), columns=columns, scores=scores)
+        binding = BindingSpec(
+            name,
+            map=name,
+            model=f"{model}@1",
+            outputs={column: output for column, (_, output) in outputs.items()},
+            deadline="60s",
+            rollout=rollout and Rollout(**rollout),
+        )
+        grid.apply([schema, binding])
         return grid.map(name), grid.binding(name)
 
     return create

@@ -1,5 +1,7 @@
 """Ranking and search in a statement: `predict` against the libraries, lookups, and distances against numpy."""
 
+from dataclasses import replace
+
 import examples
 import lightgbm
 import numpy as np
@@ -8,8 +10,9 @@ import pytest
 from sklearn.linear_model import LogisticRegression
 
 import embergrid
+from embergrid import Column, Key, UserSpec
 
-KEY = {"name": "id", "type": "i64"}
+KEY = Key("id", "i64")
 FEATURES = ["price", "rating", "user_budget", "hour"]
 BEST = (
     "SELECT id, predict('{}', 'prediction') AS s FROM goods WHERE id IN (:ids) AND stock > 0 ORDER BY s DESC LIMIT 10"
@@ -29,7 +32,7 @@ def create_shop(grid):
     model = lightgbm.LGBMRegressor(n_estimators=30, verbose=-1, n_jobs=1).fit(TRAINING, INTEREST)
     grid.deploy("ranker", model, sample=TRAINING.head(20), alias="champion")
     grid.create_map("goods", key=KEY, sample=GOODS).put_all(GOODS.rename_axis("id"))
-    buyers = grid.create_map("buyers", key={"name": "name", "type": "str"}, columns=[{"name": "budget", "type": "f64"}])
+    buyers = grid.create_map("buyers", key=Key("name", "str"), columns=[Column("budget", "f64")])
     buyers.put("ann", {"budget": 0.25})
     return model
 
@@ -41,7 +44,7 @@ def ranker(grid):
 
 @pytest.fixture(scope="module")
 def notes(grid):
-    notes = grid.create_map("notes", key=KEY, columns=[{"name": "v", "type": "vector<f32,19>", "nullable": True}])
+    notes = grid.create_map("notes", key=KEY, columns=[Column("v", "vector<f32,19>", nullable=True)])
     notes.put_all(pd.DataFrame({"v": [*VECTORS, np.zeros(19), None]}).rename_axis("id"))
 
 
@@ -77,8 +80,8 @@ def test_the_outputs_of_a_classifier_are_those_of_scikit_learn(grid, ranker, nam
 
 
 def test_a_lookup_reads_the_current_row_also_by_affinity(grid, name):
-    columns = [{"name": "card", "type": "str"}, {"name": "amount", "type": "f64"}]
-    payments = grid.create_map(name, key=KEY | {"affinity": "card"}, columns=columns)
+    columns = [Column("card", "str"), Column("amount", "f64")]
+    payments = grid.create_map(name, key=replace(KEY, affinity="card"), columns=columns)
     query = grid.sql("SELECT :it_amount AS amount", lookups={"it": (name, (7, "ann"))})
     with pytest.raises(embergrid.NotFoundError, match="lookup `it`"):
         query.to_list()
@@ -134,7 +137,7 @@ def test_a_ranking_needs_grants_on_its_model_and_on_both_maps(own_address):
     users |= {"admin": ["all"], "shop": [*needed.values()]}
     with embergrid.connect(own_address, timeout=120) as grid:
         create_shop(grid)
-        applied = grid.apply({"user": {user: {"grants": grants} for user, grants in users.items()}})
+        applied = grid.apply([UserSpec(user, grants=grants) for user, grants in users.items()])
     tokens = {each.resource["name"]: each.token for each in applied}
 
     def rank(user):

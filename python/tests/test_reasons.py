@@ -2,11 +2,14 @@
 
 import itertools
 import json
+from dataclasses import replace
 
 import numpy
 import pandas
 import pytest
 import xgboost
+
+from embergrid import BindingSpec, Reasons
 
 
 @pytest.mark.parametrize(("condition", "sign"), [(">= 0", 1), ("<= 1", -1)])
@@ -16,11 +19,8 @@ def test_stored_reasons_equal_the_contributions_of_xgboost(grid, name, condition
     frame = features.assign(id=range(len(features)))
     grid.deploy(name, model, sample=features, alias="champion")
     grid.score_on_write(name, key="id", model=f"{name}@champion", sample=frame, deadline=60)
-    stored, [binding] = grid.get("map", name), [one for one in grid.resources("binding") if one["spec"]["map"] == name]
-    stored["spec"]["scores"].append({"name": "why", "type": "str"})
-    when = f"a > 0 and {name} {condition}"
-    binding["spec"]["reasons"] = {"column": "why", "when": when, "top": 2, "groups": {"b and c": ["b", "c"]}}
-    grid.apply([stored, binding])
+    reasons = Reasons("why", when=f"a > 0 and {name} {condition}", top=2, groups={"b and c": ["b", "c"]})
+    grid.apply(replace(grid.spec(BindingSpec, f"{name}-{name}"), reasons=reasons))
     rows = grid.map(name)
     rows.put_all(frame)
 

@@ -1,36 +1,37 @@
 """A repeated `score_on_write` changes only what it is told to, and shows it."""
 
+from dataclasses import replace
+
 import pytest
 from sklearn.linear_model import Ridge
 
 import embergrid
+from embergrid import BindingSpec, Column, Computed, Decision, Key, MapSpec, Rule, Score
 
 pytestmark = pytest.mark.filterwarnings("error:altered the")
 
 
 def test_a_new_column_leaves_the_binding_alone(grid, name, bind, frame):
     assert bind(frame).defined.outcome == "created"
-    stored, binding = grid.get("map", name), grid.get("binding", f"{name}-risk")
-    stored["spec"]["scores"].append({"name": "safe", "type": "f64"})
-    binding["spec"] |= {"features": {"amount": "amount / 100"}, "mode": "async", "deadline_ms": 7}
-    binding["spec"] |= {"outputs": {"risk": "probabilities[1]", "safe": "probabilities[0]"}}
-    grid.apply([stored, binding])
-    before = grid.get("binding", binding["name"])
+    outputs = {"risk": "probabilities[1]", "safe": "probabilities[0]"}
+    binding = replace(grid.spec(BindingSpec, f"{name}-risk"), features={"amount": "amount / 100"}, outputs=outputs)
+    grid.apply(replace(binding, mode="async", deadline="7ms"))
+    before = grid.get("binding", binding.name)
 
     assert bind(frame, deadline=None).defined.outcome == "unchanged"
     with pytest.warns(UserWarning, match="(?s)altered the map.*channel"):
         bind(frame.assign(channel="web"), deadline=None)
-    assert grid.get("binding", binding["name"]) == before
+    assert grid.get("binding", binding.name) == before
     with pytest.warns(UserWarning, match="- deadline_ms = 7"):
         assert "+ deadline_ms = 2000" in bind(frame, deadline=2).defined.changes
-    assert grid.get("binding", binding["name"])["spec"] == before["spec"] | {"deadline_ms": 2000}
+    assert grid.get("binding", binding.name)["spec"] == before["spec"] | {"deadline_ms": 2000}
 
 
 def test_a_feature_with_an_expression_needs_no_column(grid, name, bind, frame):
     cents = frame.rename(columns={"amount": "cents"})
-    grid.create_map(name, key={"name": "id", "type": "i64"}, sample=cents, scores=[{"name": "risk", "type": "f64"}])
-    spec = {"model": "risk@champion", "features": {"amount": "cents / 100"}, "outputs": {"risk": "probabilities.1"}}
-    grid.apply({"binding": {name: {"map": name, **spec}}})
+    grid.create_map(name, key=Key("id", "i64"), sample=cents, scores=[Score("risk", "f64")])
+    features, outputs = {"amount": "cents / 100"}, {"risk": "probabilities.1"}
+    grid.apply(BindingSpec(name, map=name, model="risk@champion", features=features, outputs=outputs))
     assert bind(cents, deadline=None).defined.outcome == "unchanged"
 
 
@@ -68,25 +69,22 @@ def test_the_expression_of_a_dropped_feature_goes(grid, name, bind, frame):
     for features in [["a", "b"], ["a"]]:
         grid.deploy(name, Ridge().fit(rows[features], rows.a), sample=rows[features].head(5))
     bind(rows, model=f"{name}@1")
-    binding = grid.get("binding", f"{name}-{name}")
-    binding["spec"]["features"] = {"b": "b / 100"}
-    grid.apply([binding])
+    grid.apply(replace(grid.spec(BindingSpec, f"{name}-{name}"), features={"b": "b / 100"}))
     with pytest.warns(UserWarning, match="- .*b / 100"):
         bind(rows, model=f"{name}@2")
 
 
 def test_a_change_that_ends_a_rollback_needs_force(grid, name):
-    schema = {"key": {"name": "id", "type": "i64"}, "columns": [{"name": "x", "type": "i64"}]}
-    schema["scores"] = [{"name": "decision", "type": "str"}]
-    grid.create_map(name, **schema, computed=[{"name": "twice", "expr": "2 * x"}])
+    schema = {"key": Key("id", "i64"), "columns": [Column("x", "i64")]}
+    grid.create_map(name, **schema, computed=[Computed("twice", "2 * x")])
     for when in ["twice > 2", "x > 1"]:
-        rules = [{"name": "large", "when": when, "then": "no"}]
-        decision = {"column": "decision", "rules": rules, "otherwise": "yes", "fallback": "no"}
-        grid.apply({"binding": {name: {"map": name, "decision": decision}}})
+        rules = [Rule("large", when=when, then="no")]
+        decision = Decision("decision", rules=rules, otherwise="yes", fallback="no")
+        grid.apply(BindingSpec(name, map=name, decision=decision))
     lost = "cannot be rolled back to revision 1"
     with pytest.raises(embergrid.ConflictError, match=lost):
         grid.create_map(name, **schema)
-    [applied] = grid.apply({"map": {name: schema}}, dry_run=True, force=True)
+    [applied] = grid.apply(MapSpec(name, **schema), dry_run=True, force=True)
     assert lost in "".join(applied.changes)
     with pytest.warns(UserWarning, match=lost):
         grid.create_map(name, **schema, force=True)

@@ -1,27 +1,29 @@
 """Apply, get, list and delete."""
 
 import asyncio
+from dataclasses import replace
 
 import pytest
 
 import embergrid
-
-SPEC = {"key": {"name": "id", "type": "i64"}, "columns": [{"name": "x", "type": "f64"}]}
+from embergrid import Column, Key, MapSpec
 
 
 @pytest.mark.smoke
 def test_a_resource_from_its_creation_to_its_deletion(grid, name):
-    assert grid.apply({"map": {name: SPEC}}, dry_run=True)[0].outcome == "created"
+    spec = MapSpec(name, key=Key("id", "i64"), columns=[Column("x", "f64")])
+    assert grid.apply(spec, dry_run=True)[0].outcome == "created"
     with pytest.raises(embergrid.NotFoundError):
         grid.get("map", name)
-    (created,) = grid.apply({"map": {name: SPEC}})
+    (created,) = grid.apply(spec)
     assert (created.outcome, created.token) == ("created", None)
     assert created.resource == grid.get("map", name)
     assert created.resource in grid.resources("map")
-    assert [each.outcome for each in grid.apply([created.resource])] == ["unchanged"]
+    assert [each.outcome for each in grid.apply(grid.spec(MapSpec, name))] == ["unchanged"]
 
-    (changed,) = grid.apply({"map": {name: SPEC | {"ttl": "1d", "max_idle": None}}})
+    (changed,) = grid.apply(replace(spec, ttl="1d"))
     assert (changed.outcome, changed.diff) == ("changed", ['+ ttl = "1d"'])
+    assert repr(changed).startswith(f'map {name}: changed\n  + ttl = "1d"\n')
     grid.delete("map", name)
     assert name not in grid.maps()
 
@@ -41,7 +43,7 @@ def test_a_directory_is_applied_whole_or_not_at_all(address, name, tmp_path):
 
 
 def test_the_text_of_a_file_is_not_taken_for_its_path(grid):
-    with pytest.raises(embergrid.InvalidError, match="tomllib.loads"):
+    with pytest.raises(embergrid.InvalidError, match="from_toml"):
         grid.apply("[map.cards]\nkind = 'plain'\n" * 20)
 
 

@@ -3,14 +3,16 @@
 import json
 import os
 import subprocess
+from dataclasses import replace
 
 import pandas as pd
 import pytest
-import xgboost
 import requests
+import xgboost
 from sklearn.linear_model import LogisticRegression
 
 import embergrid
+from embergrid import Column, Computed, Count, Key, MapSpec, Rolling, Score
 
 NOW = pd.Timestamp.now("UTC").floor("s")
 
@@ -18,10 +20,10 @@ NOW = pd.Timestamp.now("UTC").floor("s")
 def create(grid, name):
     return grid.create_map(
         name,
-        key={"name": "id", "type": "i64", "affinity": "who"},
-        columns=[{"name": "who", "type": "str"}, {"name": "time", "type": "timestamp"}],
-        scores=[{"name": "risk", "type": "f64"}],
-        rolling={"entity": "who", "time": "time", "features": [{"name": "n", "agg": "count", "over": "1d"}]},
+        key=Key("id", "i64", affinity="who"),
+        columns=[Column("who", "str"), Column("time", "timestamp")],
+        scores=[Score("risk", "f64")],
+        rolling=Rolling("who", time="time", features=[Count("n", over="1d")]),
     )
 
 
@@ -119,30 +121,33 @@ def test_score_on_write_adds_columns_and_keeps_the_rolling_features(grid, name):
 
 def test_python_and_http_say_when_they_alter_a_map(grid, address, name):
     schema = {
-        "key": {"name": "id", "type": "i64", "affinity": "who"},
-        "columns": [{"name": "who", "type": "str"}, {"name": "time", "type": "timestamp"}],
+        "key": Key("id", "i64", affinity="who"),
+        "columns": [Column("who", "str"), Column("time", "timestamp")],
     }
-    rolling = {"entity": "who", "time": "time", "features": [{"name": "n", "agg": "count", "over": "30d"}]}
+    rolling = Rolling("who", time="time", features=[Count("n", over="30d")])
     for outcome in ["created", "unchanged"]:
         assert grid.create_map(name, **schema, rolling=rolling).defined == embergrid.Defined(outcome, [])
     with pytest.warns(UserWarning, match="`keep` is 1000, was 64"):
-        assert grid.create_map(name, **schema, rolling=rolling | {"keep": 1000}).defined.outcome == "changed"
+        assert grid.create_map(name, **schema, rolling=replace(rolling, keep=1000)).defined.outcome == "changed"
 
     url = f"http://{address}/v1/maps/{name}"
-    answer = requests.put(url, json=schema | {"ttl": "1d", "rolling": rolling | {"keep": 1000}}).json()
+    stored = grid.get("map", name)["spec"]
+    answer = requests.put(url, json=stored | {"ttl": "1d"}).json()
     spec = answer["resource"]["spec"]
     assert (answer["outcome"], spec["rolling"]["keep"], spec["ttl"]) == ("changed", 1000, "1d")
     assert answer["changes"] == ["`ttl` is 1d, was none: stored rows get it only when they are put again"]
     texts = [{"name": f"first_{at}", "agg": "first", "of": "who", "over": "1d"} for at in range(2)]
-    assert "`keep`" in requests.put(url, json=schema | {"rolling": rolling | {"keep": 100_000, "features": texts}}).text
+    stored["rolling"] |= {"keep": 100_000, "features": texts}
+    assert "`keep`" in requests.put(url, json=stored).text
 
 
 def test_a_dry_run_works_after_another_client_has_added_a_column(grid, address, name):
-    key, columns = {"name": "id", "type": "i64"}, [{"name": "a", "type": "i64"}]
+    key, columns = Key("id", "i64"), [Column("a", "i64")]
     opened = grid.create_map(name, key=key, columns=columns)
     assert opened.predict(1, {"a": 1})["a"] == 1
-    columns.append({"name": "b", "type": "i64", "nullable": True})
-    requests.put(f"http://{address}/v1/maps/{name}", json={"key": key, "columns": columns}).raise_for_status()
+    columns.append(Column("b", "i64", nullable=True))
+    with embergrid.connect(address, timeout=120) as other:
+        other.apply(MapSpec(name, key=key, columns=columns))
     assert opened.predict(1, {"a": 1})["b"] is None
 
 
@@ -159,7 +164,7 @@ def test_a_ratio_over_an_empty_window_is_scored_as_in_training(grid, name):
     model = xgboost.XGBRegressor(n_estimators=3).fit(rows, rows.rate.fillna(5))
     grid.deploy(name, model, sample=rows)
     sample = pd.DataFrame({"id": [1], "fails": [0.0], "tries": [0]})
-    computed = [{"name": "rate", "expr": "fails / tries"}]
-    grid.create_map(name, key={"name": "id", "type": "i64"}, sample=sample, computed=computed)
+    computed = [Computed("rate", "fails / tries")]
+    grid.create_map(name, key=Key("id", "i64"), sample=sample, computed=computed)
     logins = grid.score_on_write(name, key="id", model=f"{name}@1", sample=sample, score="risk", deadline=60)
     assert logins.put(1, {"fails": 0.0, "tries": 0}).scores["risk"] == pytest.approx(model.predict(rows)[0])

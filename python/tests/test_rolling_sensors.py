@@ -2,6 +2,7 @@
 
 import os
 import subprocess
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 
 import numpy as np
@@ -12,16 +13,17 @@ import requests
 from onnx import TensorProto, helper, save
 
 import embergrid
+from embergrid import BindingSpec, Column, Count, Key, MapSpec, Mean, Quantile, Rolling, Sequence, Sum
 
 VALUES, N, KEEP = ["temp", "rpm", "amps"], 15, 64
 DECAY = {"half_life": "1m", "over": "2h"}
 FEATURES = [
-    {"name": "window", "agg": "sequence", "of": VALUES, "n": N, "over": "1h"},
-    {"name": "padded", "agg": "sequence", "of": VALUES, "n": N, "pad": 0, "over": "1h"},
-    {"name": "rate", "agg": "count", **DECAY},
-    {"name": "total", "agg": "sum", "of": "temp", **DECAY},
-    {"name": "level", "agg": "mean", "of": "temp", **DECAY},
-    {"name": "p95", "agg": "quantile", "of": "temp", "q": 0.95, "over": "1h"},
+    Sequence("window", of=VALUES, n=N, over="1h"),
+    Sequence("padded", of=VALUES, n=N, pad=0, over="1h"),
+    Count("rate", **DECAY),
+    Sum("total", of="temp", **DECAY),
+    Mean("level", of="temp", **DECAY),
+    Quantile("p95", of="temp", q=0.95, over="1h"),
 ]
 
 
@@ -40,14 +42,13 @@ def readings(rows):
     return frame.with_columns(temp=pl.when(pl.col("id") % 97 != 50).then("temp"))
 
 
-def create(grid, name, features, **more):
-    columns = [{"name": "pump", "type": "str"}, {"name": "time", "type": "timestamp"}]
+def create(grid, name, features):
+    columns = [Column("pump", "str"), Column("time", "timestamp")]
     return grid.create_map(
         name,
-        key={"name": "id", "type": "i64", "affinity": "pump"},
-        columns=columns + [{"name": value, "type": "f64", "nullable": True} for value in VALUES],
-        rolling={"entity": "pump", "time": "time", "features": features},
-        **more,
+        key=Key("id", "i64", affinity="pump"),
+        columns=columns + [Column(value, "f64", nullable=True) for value in VALUES],
+        rolling=Rolling("pump", time="time", features=features),
     )
 
 
@@ -75,7 +76,7 @@ def by_polars(frame):
 
 def assert_features(stored, expected):
     stored = pl.from_arrow(stored).sort("id")
-    for name in (feature["name"] for feature in FEATURES):
+    for name in (feature.name for feature in FEATURES):
         assert stored[name].is_null().equals(expected[name].is_null()), name
         found, wanted = (np.array(frame[name].drop_nulls().to_list()) for frame in (stored, expected))
         np.testing.assert_allclose(found, wanted, rtol=1e-9, atol=1e-9, err_msg=name)
@@ -85,7 +86,7 @@ def assert_features(stored, expected):
 @pytest.mark.parametrize("is_replayed", [False, True], ids=["live", "replayed"])
 def test_polars_computes_the_same(grid, name, is_replayed):
     frame = readings(1_200)
-    pumps = create(grid, name, [{"name": "n", "agg": "count", "over": "1h"}] if is_replayed else FEATURES)
+    pumps = create(grid, name, [Count("n", over="1h")] if is_replayed else FEATURES)
     pumps.put_all(frame[:1_000])
     if is_replayed:
         pumps = create(grid, name, FEATURES)
@@ -100,7 +101,7 @@ def test_a_sequence_with_nan_passes_every_interface(grid, address, name, tmp_pat
     def command(*arguments):
         return subprocess.check_output([os.environ["EMBERGRID_BINARY"], "--addr", address, *arguments], text=True)
 
-    pumps = create(grid, name, [{"name": "window", "agg": "sequence", "of": ["temp", "rpm"], "n": 1, "over": "1h"}])
+    pumps = create(grid, name, [Sequence("window", of=["temp", "rpm"], n=1, over="1h")])
     pumps.put_all(readings(2).with_columns(pump=pl.lit("a"), temp=pl.lit(None, pl.Float64), rpm=7.0))
     as_json = requests.get(f"http://{address}/v1/maps/{name}/rows/1?affinity=a").json()["row"]["window"]
     assert as_json == ["NaN", 7]
@@ -114,8 +115,8 @@ def test_a_sequence_with_nan_passes_every_interface(grid, address, name, tmp_pat
     for suffix in ["csv", "jsonl", "parquet"]:
         path = tmp_path / f"rows.{suffix}"
         command("map", "export", name, path)
-        columns = [{"name": "window", "type": "vector<f32,2>", "nullable": True}]
-        copy = grid.create_map(f"{name}_{suffix}", key={"name": "id", "type": "i64"}, columns=columns)
+        columns = [Column("window", "vector<f32,2>", nullable=True)]
+        copy = grid.create_map(f"{name}_{suffix}", key=Key("id", "i64"), columns=columns)
         ignored = ["pump", "time", "__created", "__admitted_us", "__corrected", *VALUES]
         command("map", "load", f"{name}_{suffix}", path, "--ignore-columns", ",".join(ignored))
         found.append(copy.get(1, affinity="a")["window"])
@@ -151,9 +152,8 @@ def test_a_model_reads_the_sequence_and_the_row(grid, address, name, tmp_path, n
         f"[[inputs]]\nname = 'x'\ntype = 'f32'\nfeatures = {['window', *VALUES]}\nnull = '{null}'\n"
     )
     subprocess.check_call([os.environ["EMBERGRID_BINARY"], "--addr", address, "model", "deploy", name, version])
-    pumps = create(grid, name, FEATURES[:1], scores=[{"name": "y", "type": "f32"}])
-    binding = {"map": name, "model": f"{name}@1", "on_deadline": "store_unscored", "deadline_ms": 60_000}
-    grid.apply({"binding": {name: {**binding, "outputs": {"y": "y"}}}})
+    pumps = create(grid, name, FEATURES[:1])
+    grid.apply(BindingSpec(name, map=name, model=f"{name}@1", outputs={"y": "y"}, deadline="60s"))
 
     frame = readings(200)
     pumps.put_all(frame)
@@ -165,9 +165,9 @@ def test_a_model_reads_the_sequence_and_the_row(grid, address, name, tmp_path, n
     assert np.isnan(expected).any() == (null == "reject")
 
 
-def test_the_arguments_of_a_feature_cannot_change(grid, name):
-    create(grid, name, FEATURES)
-    create(grid, name, grid.get("map", name)["spec"]["rolling"]["features"])
+def test_the_arguments_of_a_feature_change_only_by_force(grid, name):
+    create(grid, name, FEATURES).put_all(readings(1))
+    create(grid, name, grid.spec(MapSpec, name).rolling.features)
     for feature, change in zip(FEATURES, [{"n": 3}, {"pad": 1}, {"half_life": "2m"}]):
-        with pytest.raises(embergrid.ConflictError, match="has another definition"):
-            create(grid, name, [feature | change])
+        with pytest.raises(embergrid.ConflictError, match="force=True"):
+            create(grid, name, [replace(feature, **change)])

@@ -10,28 +10,20 @@ import pandas as pd
 import pytest
 import requests
 
-from embergrid import ConflictError, InvalidError
+from embergrid import BindingSpec, Column, ConflictError, Decision, InvalidError, Key, MapSpec, Rollout, Rule
 
 
 def spec(name, limit):
-    rules = [{"name": "large", "when": f"amount > {limit}", "then": "decline"}]
-    decision = {
-        "column": "decision",
-        "rule_column": "rule",
-        "rules": rules,
-        "otherwise": "approve",
-        "fallback": "review",
-    }
-    return {"map": name, "decision": decision, "rollout": {"steps": [0, 50], "hold": "1s", "min_rows": 100}}
+    rules = [Rule("large", when=f"amount > {limit}", then="decline")]
+    decision = Decision("decision", rule_column="rule", rules=rules, otherwise="approve", fallback="review")
+    return BindingSpec(name, map=name, decision=decision, rollout=Rollout(steps=[0, 50], hold="1s", min_rows=100))
 
 
 @pytest.fixture
 def write(grid, name):
     """Writes 200 new orders of 100 customers, and gives the revision that has decided each."""
-    columns = [{"name": "customer", "type": "i64"}, {"name": "amount", "type": "f64"}]
-    scores = [{"name": column, "type": "str"} for column in ("decision", "rule")]
-    schema = {"key": {"name": "id", "type": "i64"}, "columns": columns, "scores": scores}
-    grid.apply({"map": {name: schema}, "binding": {name: spec(name, 90)}})
+    columns = [Column("customer", "i64"), Column("amount", "f64")]
+    grid.apply([MapSpec(name, key=Key("id", "i64"), columns=columns), spec(name, 90)])
     orders, first = grid.map(name), itertools.count(0, 200)
 
     def write():
@@ -44,11 +36,11 @@ def write(grid, name):
 
 def test_a_backtest_skips_the_rows_of_a_canary_only_for_its_own_rules(grid, name, write):
     binding = grid.binding(name)
-    binding.shadow(file=spec(name, 80))
+    binding.shadow(spec(name, 80))
     binding.canary(50)
     served = write().count(2)
-    assert binding.backtest(file=spec(name, 70)).skipped == 0
-    assert binding.backtest(file=spec(name, 80)).skipped == served
+    assert binding.backtest(spec(name, 70)).skipped == 0
+    assert binding.backtest(spec(name, 80)).skipped == served
 
 
 @pytest.mark.smoke
@@ -59,7 +51,7 @@ def test_a_canary_is_sticky_and_a_rollback_can_be_retried(grid, address, name, w
         )
 
     binding, url = grid.binding(name), f"http://{address}/v1/bindings/{name}"
-    binding.shadow(file=spec(name, 50))
+    binding.shadow(spec(name, 50))
     assert set(write()) == {1}
     with pytest.raises(InvalidError, match="not a percent"):
         binding.canary(101)
@@ -67,7 +59,7 @@ def test_a_canary_is_sticky_and_a_rollback_can_be_retried(grid, address, name, w
     revisions = write()
     assert revisions[:100] == revisions[100:] and set(revisions) == {1, 2}
     assert binding.backtest().skipped == revisions.count(2)
-    assert binding.backtest(file=binding.revisions().spec[2]).skipped == revisions.count(2)
+    assert binding.backtest(binding.revisions().spec[2]).skipped == revisions.count(2)
     assert requests.post(f"{url}/promote").json()["resource"]["status"]["revision"] == 2
     assert set(write()) == {2}
 
@@ -88,7 +80,7 @@ def test_a_canary_is_sticky_and_a_rollback_can_be_retried(grid, address, name, w
 )
 def test_guards_wait_for_rows_and_then_end_the_rollout(grid, address, name, write, limit, event):
     binding = grid.binding(name)
-    binding.shadow(file=spec(name, limit))
+    binding.shadow(spec(name, limit))
     binding.promote(guarded=True)
     assert binding.revisions().event[2] == "guarded shadow; waits for rows: 0 of 100 were compared"
     for _ in range(600):

@@ -11,13 +11,14 @@ import pyarrow as pa
 import pytest
 
 import embergrid
+from embergrid import Key
 
 
 def fill(grid, name, rows):
     def frame(ids):
         return pa.table({"id": ids, "amount": ids / 2, "note": [f"{id:0100}" for id in ids]})
 
-    stored = grid.create_map(name, key={"name": "id", "type": "i64"}, sample=frame(np.arange(2)))
+    stored = grid.create_map(name, key=Key("id", "i64"), sample=frame(np.arange(2)))
     for first in range(0, rows, 100_000):
         stored.put_all(frame(np.arange(first, min(first + 100_000, rows))))
 
@@ -60,7 +61,7 @@ def test_a_failure_never_looks_like_the_end(grid, name):
 def test_a_query_is_refused_once_its_column_has_another_type(grid, name):
     def create(value):
         frame = pa.table({"id": [1], "a": [value]})
-        grid.create_map(name, key={"name": "id", "type": "i64"}, sample=frame).put_all(frame)
+        grid.create_map(name, key=Key("id", "i64"), sample=frame).put_all(frame)
 
     create(1)
     query, unread = grid.sql(f"SELECT a FROM {name}"), grid.sql(f"SELECT a FROM {name}")

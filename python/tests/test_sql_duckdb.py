@@ -16,6 +16,7 @@ import statements
 from three_nodes import Cluster
 
 import embergrid
+from embergrid import Column, Key
 
 #: The same rows under each kind of key.
 MAPS = {"bare": {}, "by_card": {"affinity": "card"}, "by_index": {"affinity": "card", "index": True}}
@@ -23,9 +24,9 @@ MAPS = {"bare": {}, "by_card": {"affinity": "card"}, "by_index": {"affinity": "c
 
 def load(grid, table: pa.Table) -> None:
     """Writes over HTTP, because a NaN in a frame is stored as null."""
-    columns = [{"name": name, "type": kind, "nullable": name != "card"} for name, kind in statements.COLUMNS.items()]
+    columns = [Column(name, kind, nullable=name != "card") for name, kind in statements.COLUMNS.items()]
     for name, key in MAPS.items():
-        grid.create_map(name, key={"name": "id", "type": "i64"} | key, columns=columns)
+        grid.create_map(name, key=Key("id", "i64", **key), columns=columns)
         for batch in table.to_batches(1000):
             body = json.dumps(batch.to_pylist(), default=lambda at: f"{at.isoformat()}Z")
             # So is a bare NaN in JSON.

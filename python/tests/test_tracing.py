@@ -18,8 +18,9 @@ from opentelemetry.sdk.trace.sampling import ALWAYS_OFF
 from three_nodes import Cluster
 
 import embergrid
+from embergrid import Column, Key, MapSpec
 
-COUNTERS = {"map": {"counters": {"key": {"name": "id", "type": "str"}, "columns": [{"name": "n", "type": "i64"}]}}}
+COUNTERS = MapSpec("counters", key=Key("id", "str"), columns=[Column("n", "i64")])
 
 
 class Parent:

@@ -3,6 +3,7 @@
 import pytest
 
 import embergrid
+from embergrid import Key
 
 pytestmark = pytest.mark.filterwarnings("error:altered the")
 
@@ -23,16 +24,16 @@ def test_an_unstored_column_is_scored_and_discarded(grid, name, bind, frame, mod
 
 
 def test_create_map_declares_one_and_no_job_is_advised_for_its_rows(grid, name, bind, frame):
-    payments = grid.create_map(name, key={"name": "id", "type": "i64"}, sample=frame, unstored=["country"])
+    payments = grid.create_map(name, key=Key("id", "i64"), sample=frame, unstored=["country"])
     payments.put(1, {"amount": 1.0})
     with pytest.warns(UserWarning, match="put them again$"):
         bind(frame, deadline=None)
     assert grid.get("binding", f"{name}-risk")["spec"]["deadline_ms"] >= 10_000
 
 
-def test_only_a_new_column_can_be_unstored(bind, frame):
+def test_a_column_with_values_cannot_become_unstored(bind, frame):
     with pytest.raises(embergrid.InvalidError, match="`unstored` names `photo`, which is not a column"):
         bind(frame, unstored="photo")
-    bind(frame)
+    bind(frame).put_all(frame[:1])
     with pytest.raises(embergrid.ConflictError, match="`country` is stored"):
         bind(frame, unstored="country")

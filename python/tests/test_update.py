@@ -8,6 +8,7 @@ import pytest
 import requests
 
 import embergrid
+from embergrid import Column, Count, Key, Rolling
 
 
 @pytest.fixture
@@ -15,14 +16,14 @@ def payments(grid, name):
     """The ids 0 to 3 of the card `a`, and 3 and 4 of the card `b`. The amount is settled later, so it is a label too."""
     payments = grid.create_map(
         name,
-        key={"name": "id", "type": "i64", "affinity": "card"},
+        key=Key("id", "i64", affinity="card"),
         columns=[
-            {"name": "card", "type": "str"},
-            {"name": "time", "type": "timestamp"},
-            {"name": "amount", "type": "f64", "min": 0.0, "nullable": True, "label": True},
-            {"name": "label", "type": "bool", "nullable": True, "label": True},
+            Column("card", "str"),
+            Column("time", "timestamp"),
+            Column("amount", "f64", min=0.0, nullable=True, label=True),
+            Column("label", "bool", nullable=True, label=True),
         ],
-        rolling={"entity": "card", "time": "time", "features": [{"name": "n", "agg": "count", "over": "1d"}]},
+        rolling=Rolling("card", time="time", features=[Count("n", over="1d")]),
     )
     rows = {"id": [0, 1, 2, 3, 3, 4], "card": list("aaaabb"), "time": pd.Timestamp.now("UTC"), "amount": 1.0}
     payments.put_all(pd.DataFrame(rows))
@@ -85,7 +86,7 @@ def test_http_answers_each_update_at_its_index(payments, address, name):
 
 
 def test_ids_find_their_rows_where_the_affinity_is_no_column(grid, address, name):
-    notes = grid.create_map(name, key={"name": "id", "type": "i64"}, columns=[{"name": "x", "type": "i64"}])
+    notes = grid.create_map(name, key=Key("id", "i64"), columns=[Column("x", "i64")])
     notes.put_all(pd.DataFrame({"id": [0, 1, 1, 2], "card": list("aaba"), "x": 0}), affinity="card")
     notes.put(2, {"x": 0})
     with pytest.warns(UserWarning, match="1 of 4 keys have"):

@@ -9,6 +9,7 @@ from examples import assert_close
 from sklearn.tree import DecisionTreeRegressor
 
 import embergrid
+from embergrid import Column, Key
 
 NOON = datetime(2024, 7, 1, 12, tzinfo=UTC)
 LARGE = 2**60 + 1
@@ -16,8 +17,8 @@ LARGE = 2**60 + 1
 
 @pytest.fixture
 def events(grid, name):
-    columns = [{"name": "at", "type": "timestamp", "nullable": True}, {"name": "x", "type": "f64", "nullable": True}]
-    return grid.create_map(name, key={"name": "id", "type": "str"}, columns=columns)
+    columns = [Column("at", "timestamp", nullable=True), Column("x", "f64", nullable=True)]
+    return grid.create_map(name, key=Key("id", "str"), columns=columns)
 
 
 class Summer(tzinfo):

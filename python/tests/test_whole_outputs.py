@@ -10,6 +10,8 @@ from numpy.testing import assert_allclose
 from sklearn.linear_model import LinearRegression, LogisticRegression
 from test_onnx_files import FEATURES, command, rows
 
+from embergrid import Key, Latest, MapSpec, Quantile, Rolling, Score, Sequence, Sum
+
 
 def deploy(address, directory, name, outputs, body, manifest=""):
     graph = f'<ir_version: 8, opset_import: ["": 17]> g (float[N, 6] x) => ({outputs}) {{ {body} }}'
@@ -26,7 +28,7 @@ def test_an_embedding_is_one_column(grid, address, name, tmp_path):
     deploy(address, tmp_path, name, "float[N, 6] embedding", "embedding = Neg(x)")
     frame = rows(3)
     stored = grid.score_on_write(name, key="id", model=name, sample=frame, deadline=60)
-    assert grid.get("map", name)["spec"]["scores"] == [{"name": name, "type": "vector<f32,6>"}]
+    assert grid.spec(MapSpec, name).scores == (Score(name, "vector<f32,6>"),)
     for scores in stored.put_all(frame), grid.predict(name, frame):
         assert_allclose(np.stack(scores[name]), -frame[FEATURES])
     assert grid.score_on_write(name, key="id", model=name, sample=frame).defined.outcome == "unchanged"
@@ -65,19 +67,19 @@ def test_a_binding_may_be_async(grid, bind, frame, name):
 
 def test_a_device_is_scored_by_two_models_in_a_row(grid, name):
     features = [
-        {"name": "window", "agg": "sequence", "of": ["temp"], "n": 2, "over": "1h", "pad": 0},
-        {"name": "level", "agg": "sum", "of": "temp", "half_life": "1m", "over": "1h"},
-        {"name": "median", "agg": "quantile", "of": "temp", "q": 0.5, "over": "1h"},
+        Sequence("window", of=["temp"], n=2, over="1h", pad=0),
+        Sum("level", of="temp", half_life="1m", over="1h"),
+        Quantile("median", of="temp", q=0.5, over="1h"),
     ]
     times = pd.date_range("2025-03-01", periods=3, freq="min", tz="UTC")
     frame = pd.DataFrame({"id": range(3), "device": "d", "time": times, "temp": [4.0, 8.0, 1.0]})
-    latest = {"map": f"{name}-devices", "columns": ["alarm"], "silent_after": "1h"}
+    latest = Latest(f"{name}-devices", columns=["alarm"], silent_after="1h")
     grid.create_map(
         name,
-        key={"name": "id", "type": "i64", "affinity": "device"},
+        key=Key("id", "i64", affinity="device"),
         sample=frame,
-        scores=[{"name": "alarm", "type": "f64"}],
-        rolling={"entity": "device", "time": "time", "features": features, "latest": latest},
+        scores=[Score("alarm", "f64")],
+        rolling=Rolling("device", time="time", features=features, latest=latest),
     )
     for model, feature, score in (f"{name}-a", "temp", "doubled"), (f"{name}-b", "doubled", "alarm"):
         sample = pd.DataFrame({feature: [0.0, 1.0]})
@@ -86,4 +88,4 @@ def test_a_device_is_scored_by_two_models_in_a_row(grid, name):
     assert_allclose(readings.put_all(frame)["alarm"], 4 * frame["temp"])
     last = readings.get(2, affinity="d")
     assert (list(last["window"]), last["level"], last["median"]) == ([4, 8], pytest.approx(5), pytest.approx(6, abs=2))
-    assert grid.map(latest["map"]).get("d") == {"time": times[2], "alarm": pytest.approx(4), "silent": False}
+    assert grid.map(latest.map).get("d") == {"time": times[2], "alarm": pytest.approx(4), "silent": False}

@@ -11,6 +11,7 @@ import pytest
 from three_nodes import Cluster
 
 import embergrid
+from embergrid import Context, Key, Rolling, Windows
 
 SECOND, MINUTE = pd.Timedelta(seconds=1), pd.Timedelta(minutes=1)
 ROWS_PER_MINUTE, WRITERS = 48, 16
@@ -81,19 +82,22 @@ def features_of(rows: pd.DataFrame) -> pd.DataFrame:
     return rows.astype({"id": "int64"}).set_index("id").sort_index()[FEATURES].astype(float).fillna(-1)
 
 
+def aggregate(name: str, agg: str, of: str | None) -> embergrid.Feature:
+    return getattr(embergrid, agg.capitalize())(name, of=of, over="3m")
+
+
 def define(grid: embergrid.Grid, name: str, sample: pd.DataFrame, has_features: bool = True) -> embergrid.Map:
     own, *others = (
-        {"entity": entity, "read_by": read_by, **({"on": on} if on else {})}
-        | {"features": [{"name": name, "agg": agg, "of": of, "over": "3m"} for name, (agg, of) in features.items()]}
+        Windows(entity, read_by=read_by, on=on, features=[aggregate(name, *each) for name, each in features.items()])
         for (entity, read_by, on), features in SECTIONS.items()
     )
     return grid.create_map(
         name,
         sample=sample[WRITTEN].assign(is_fraud=False),
         labels="is_fraud",
-        key={"name": "id", "type": "i64", "affinity": "sender"},
-        rolling={"entity": "sender", "time": "time", "keep": 1000, "features": own["features"] if has_features else []},
-        context={"deadline_ms": 60_000, "windows": others if has_features else []},
+        key=Key("id", "i64", affinity="sender"),
+        rolling=Rolling("sender", time="time", keep=1000, features=own.features if has_features else []),
+        context=Context(deadline="60s", windows=others if has_features else []),
     )
 
 

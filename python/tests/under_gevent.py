@@ -15,10 +15,10 @@ import pytest
 from gevent.event import AsyncResult
 
 import embergrid
-from embergrid import _node
+from embergrid import Column, Key, MapSpec, _node
 
 PATIENCE_S = 120
-SCHEMA = {"key": {"name": "id", "type": "i64"}, "columns": [{"name": "n", "type": "i64"}]}
+SCHEMA = {"key": Key("id", "i64"), "columns": [Column("n", "i64")]}
 
 
 @pytest.fixture(scope="module")
@@ -69,7 +69,7 @@ CALLS = {
     "sql": lambda grid, _: list(grid.sql("SELECT n FROM counters")),
     "subscribe": lambda _, rows: next(rows.subscribe()),
     "job": lambda _, rows: rows.execute_where(f"id = 0 AND n < {next(BOUNDS)}", "SET n = 0"),
-    "apply": lambda grid, _: grid.apply({"map": {"other": SCHEMA}}),
+    "apply": lambda grid, _: grid.apply(MapSpec("other", **SCHEMA)),
     "deploy": deploy_malformed,
 }
 

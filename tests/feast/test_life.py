@@ -43,7 +43,7 @@ def test_a_writer_with_an_old_registry_keeps_added_features(store, open_store):
 def test_another_type_or_key_is_refused_until_the_map_is_dropped(store, open_store, grid, change):
     store.apply(define())
     store.push("stats", frame(id=[1], n=1))
-    with pytest.raises(embergrid.ConflictError, match="embergrid map drop feast_shop__stats"):
+    with pytest.raises(embergrid.ConflictError, match=r'drop_map\("feast_shop__stats"\)'):
         store.apply(define(name="other") + define(**change))
     assert read(open_store()) == [1]
     assert grid.maps() == ["feast_shop__stats"]

@@ -9,6 +9,7 @@ from repository import NOON, define, frame
 from sklearn.linear_model import LinearRegression
 
 import embergrid
+from embergrid import Context, Key, Lookup
 
 
 def deploy_sum(grid, name, features):
@@ -23,11 +24,11 @@ def test_a_model_reads_features_through_lookups(store, grid):
     store.push("stats", frame(card=["ann"], usual=20.0))
     store.push("pairs", frame(card=["ann"], shop=7, spent=3.0))
     lookups = [
-        {"name": "own", "map": "feast_shop__stats", "key": "card", "columns": ["usual", "_event_time"]},
-        {"name": "pair", "map": "feast_shop__pairs", "key": "card || '|' || CAST(shop AS TEXT)", "columns": ["spent"]},
+        Lookup("own", map="feast_shop__stats", key="card", columns=["usual", "_event_time"]),
+        Lookup("pair", map="feast_shop__pairs", key="card || '|' || CAST(shop AS TEXT)", columns=["spent"]),
     ]
-    row, context = {"card": "ann", "shop": 7}, {"lookups": lookups, "deadline_ms": 60_000}
-    grid.create_map("payments", key={"name": "id", "type": "i64"}, sample=[row], context=context)
+    row, context = {"card": "ann", "shop": 7}, Context(lookups=lookups, deadline="60s")
+    grid.create_map("payments", key=Key("id", "i64"), sample=[row], context=context)
     sample = deploy_sum(grid, "risk", ["own_usual", "pair_spent"])
     payments = grid.score_on_write("payments", key="id", model="risk", sample=sample, deadline=60)
     assert payments.put(1, row).scores["risk"] == pytest.approx(23)

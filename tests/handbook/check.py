@@ -7,11 +7,11 @@ import argparse
 import json
 import sys
 import time
-import tomllib
 import warnings
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from dataclasses import replace
 from functools import cached_property, partial
 from pathlib import Path
 
@@ -90,9 +90,8 @@ class Experiment:
 
     def load_history(self, name: str, start: pd.Timestamp, end: pd.Timestamp) -> embergrid.Map:
         """A new map with the payments of a period, and the labels that are known at its end."""
-        schema = tomllib.loads(SCHEMA.read_text())
-        del schema["format"], schema["map"]
-        payments = self.grid.create_map(name, **schema)
+        self.grid.apply(replace(embergrid.MapSpec.from_toml(SCHEMA.read_text()), name=name))
+        payments = self.grid.map(name)
         rows = between(self.published, start, end)
         is_known = rows.is_fraud & (rows.paid_at + LABEL_DELAY < end)
         rows = rows[WRITTEN].assign(is_fraud=is_known.astype("boolean").where(is_known))

@@ -55,7 +55,7 @@ def tiny(tmp_path_factory):
 
 def test_embeddings_are_stored_and_searched(grid, name, encoder):
     tickets = grid.score_on_write(name, key="id", model="embed", sample=ROWS, deadline=60)
-    assert grid.get("map", name)["spec"]["scores"] == [{"name": "embed", "type": "vector<f32,384>"}]
+    assert grid.spec(embergrid.MapSpec, name).scores == (embergrid.Score("embed", "vector<f32,384>"),)
     compare("MiniLM", np.stack(tickets.put_all(ROWS)["embed"]), encoder.encode(TEXTS))
     assert grid.score_on_write(name, key="id", model="embed", sample=ROWS).defined.outcome == "unchanged"
     nearest = f"SELECT id FROM {name} ORDER BY cosine_distance(embed, predict('embed', 'embedding', text => :q)) LIMIT 1"

@@ -8,21 +8,22 @@ from feast.feature_view import DUMMY_ENTITY_ID
 from feast.protos.feast.types.EntityKey_pb2 import EntityKey
 from feast.protos.feast.types.Value_pb2 import Value
 
+from .._definitions import maps
 from .._values import Key
 from ..errors import InvalidError
 from . import _names
 
 #: By the name of Feast's `ValueType`. All other keys are texts.
-KINDS = {"INT32": "i64", "INT64": "i64", "UNIX_TIMESTAMP": "i64", "BYTES": "bytes"}
+KINDS: dict[str, maps.KeyType] = {"INT32": "i64", "INT64": "i64", "UNIX_TIMESTAMP": "i64", "BYTES": "bytes"}
 #: A key has at most 1,024 bytes, one of which tells its type.
 MAX_CONTENT_BYTES = 1_023
 
 
-def spec(join_keys: Sequence[Field]) -> dict[str, str]:
+def spec(join_keys: Sequence[Field]) -> maps.Key:
     """The `key` of a map's spec."""
     names = sorted(key.name for key in join_keys if key.name != DUMMY_ENTITY_ID)
-    kind = KINDS.get(join_keys[0].dtype.to_value_type().name, "str") if len(join_keys) == 1 else "str"
-    return {"name": _names.of_column("__".join(names)) if names else "_key", "type": kind}
+    kind: maps.KeyType = KINDS.get(join_keys[0].dtype.to_value_type().name, "str") if len(join_keys) == 1 else "str"
+    return maps.Key(_names.of_column("__".join(names)) if names else "_key", kind)
 
 
 def encode(entity: EntityKey, kind: str) -> Key:

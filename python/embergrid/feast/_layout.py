@@ -1,19 +1,20 @@
 """The map of a feature view: its spec, and the conversion between its rows and Feast's records."""
 
 from collections.abc import Collection
+from dataclasses import replace
 from datetime import datetime
 from typing import Any
 
 from feast import FeatureView
 from feast.protos.feast.types.Value_pb2 import Map, Value
 
+from .._definitions.maps import Column, MapSpec
 from .._values import Row
 from ..errors import ConflictError
 from . import _keys, _names
 from ._cells import codec_of
 from ._records import Record, Stamp
 
-type Spec = dict[str, Any]
 #: An entity's event time and values; two Nones if it has no row.
 type Features = tuple[datetime | None, dict[str, Value] | None]
 
@@ -25,10 +26,10 @@ CREATED_US = "_created_us"
 #: from features that were never written.
 UNTYPED = "_untyped"
 OWN_COLUMNS = [
-    {"name": EVENT_TIME, "type": "timestamp"},
-    {"name": EVENT_US, "type": "i64"},
-    {"name": CREATED_US, "type": "i64", "nullable": True},
-    {"name": UNTYPED, "type": "bytes", "nullable": True},
+    Column(EVENT_TIME, "timestamp"),
+    Column(EVENT_US, "i64"),
+    Column(CREATED_US, "i64", nullable=True),
+    Column(UNTYPED, "bytes", nullable=True),
 ]
 
 
@@ -39,33 +40,33 @@ class Layout:
         self.name = name
         self.key = _keys.spec(view.entity_columns)
         self._features = {
-            feature.name: (_names.of_column(feature.name, taken=self.key["name"]), codec_of(feature))
+            feature.name: (_names.of_column(feature.name, taken=self.key.name), codec_of(feature))
             for feature in view.features
             if not wanted or feature.name in wanted
         }
 
-    def spec(self, present: Spec | None) -> Spec:
+    def spec(self, present: MapSpec | None) -> MapSpec:
         """The `present` spec with the columns that it lacks. Refuses to change the key or the type of a column."""
-        spec: Spec = present or {"key": self.key, "columns": OWN_COLUMNS}
-        if spec.get("key") != self.key:
-            raise self._conflict(f"has the key {spec.get('key')}, and its feature view needs {self.key}", "view")
-        columns = list(spec.get("columns", []))
-        kinds = {column["name"]: column["type"] for column in columns}
+        spec = present or MapSpec(self.name, key=self.key, columns=OWN_COLUMNS)
+        if spec.key != self.key:
+            raise self._conflict(f"has the key {spec.key}, and its feature view needs {self.key}", "view")
+        columns = list(spec.columns)
+        kinds = {column.name: column.type for column in columns}
         for feature, (column, codec) in self._features.items():
             kind = codec.kind if codec else None
             if kinds.get(column, kind) != kind:
                 raise self._conflict(f"holds `{feature}` as {kinds[column]}, and its type cannot change", "feature")
             if kind and column not in kinds:
-                columns.append({"name": column, "type": kind, "nullable": True})
-        return spec | {"columns": columns}
+                columns.append(Column(column, kind, nullable=True))
+        return replace(spec, columns=columns)
 
     def _conflict(self, what: str, renamed: str) -> ConflictError:
         hint = f"give the {renamed} a new name; or run `embergrid map drop {self.name}`, apply and materialize again"
         return ConflictError(f"the map `{self.name}` {what}", hint)
 
-    def to_row(self, record: Record, stored: Row, spec: Spec) -> Row:
+    def to_row(self, record: Record, stored: Row, spec: MapSpec) -> Row:
         """The `stored` row with the record's values. Other features stay: their writer may have a newer registry."""
-        row = {column["name"]: stored.get(column["name"]) for column in spec["columns"]}
+        row: dict[Any, Any] = {column.name: stored.get(column.name) for column in spec.columns}
         untyped = _untyped(stored)
         for feature, value in record.values.items():
             column, codec = self._features.get(feature, (None, None))

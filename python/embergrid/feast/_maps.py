@@ -9,6 +9,7 @@ from feast.protos.feast.types.Value_pb2 import Value
 
 from .._async_grid import AsyncGrid
 from .._async_map import AsyncMap
+from .._definitions.maps import MapSpec
 from .._results import StoredRow
 from .._values import Key, Row
 from ..errors import (
@@ -22,7 +23,7 @@ from ..errors import (
     OverloadedError,
 )
 from . import _keys, _names
-from ._layout import Features, Layout, Spec, stamp_of
+from ._layout import Features, Layout, stamp_of
 from ._records import Record, Stamp, newest
 
 #: An entity, its values, their event time and their created time.
@@ -38,13 +39,13 @@ class Maps:
         self._grid = grid
         self._opened: dict[str, AsyncMap] = {}
 
-    async def define(self, layouts: Sequence[Layout]) -> list[Spec]:
+    async def define(self, layouts: Sequence[Layout]) -> list[MapSpec]:
         """Creates the maps and the columns that are missing, after a check of all layouts. Returns the specs."""
         present = [await self._spec(layout.name) for layout in layouts]
         specs = list(map(Layout.spec, layouts, present, strict=True))
-        for layout, old, new in zip(layouts, present, specs, strict=True):
+        for old, new in zip(present, specs, strict=True):
             if new != old:
-                await self._grid.apply({"map": {layout.name: new}})
+                await self._grid.apply(new)
         return specs
 
     async def drop(self, name: str) -> None:
@@ -58,7 +59,7 @@ class Maps:
 
     async def read(self, layout: Layout, entities: Sequence[EntityKey]) -> list[Features]:
         features: list[Features] = []
-        for keys in _batches([_keys.encode(entity, layout.key["type"]) for entity in entities]):
+        for keys in _batches([_keys.encode(entity, layout.key.type) for entity in entities]):
             fitting = list(filter(_keys.fits, keys))
             rows = dict(zip(fitting, await self._get_all(layout.name, fitting), strict=True))
             features += (layout.to_features(rows.get(key)) for key in keys)
@@ -117,12 +118,11 @@ class Maps:
         self._opened[name] = await self._grid.map(name)
         return await _all_or_first_error(self._opened[name], keys)
 
-    async def _spec(self, name: str) -> Spec | None:
+    async def _spec(self, name: str) -> MapSpec | None:
         try:
-            spec: Spec = (await self._grid.get("map", name))["spec"]
+            return await self._grid.spec(MapSpec, name)
         except NotFoundError:
             return None
-        return spec
 
 
 async def _all_or_first_error(rows: AsyncMap, keys: list[Key]) -> list[StoredRow | None]:
@@ -136,7 +136,7 @@ def _by_key(layout: Layout, writes: Sequence[Write]) -> dict[Key, list[Record]]:
     records: dict[Key, list[Record]] = {}
     for position, (entity, values, event, created) in enumerate(writes):
         try:
-            key, stamp = _keys.encode(entity, layout.key["type"]), Stamp.of(event, created)
+            key, stamp = _keys.encode(entity, layout.key.type), Stamp.of(event, created)
         except InvalidError as error:
             raise _within(error, f"the map `{layout.name}`, position {position:,}") from None
         records.setdefault(key, []).append(Record(stamp, values))

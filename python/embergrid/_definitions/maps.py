@@ -1,0 +1,346 @@
+"""The definition of a map: its key and columns, and the columns that the grid adds to each row."""
+
+from collections.abc import Iterable, Sequence
+from dataclasses import KW_ONLY, InitVar, replace
+from typing import Any, Literal, TypedDict
+
+from .._frames import Frame, listed, wrap
+from ..errors import InvalidError
+from .definition import Definition, Duration
+from .features import Feature
+from .spec import Spec
+
+type KeyType = Literal["i64", "str", "bytes"]
+
+
+class Key(Definition):
+    """The key of a map. It cannot change once the map has rows.
+
+    Attributes:
+        name: The key's column in frames and files.
+        affinity: A column that is part of the key: rows with the same value there share a partition. In a map with
+            `rolling`, the default is its entity.
+        index: Whether rows are indexed by the affinity, so that a query finds those of one value without a scan.
+    """
+
+    name: str
+    type: KeyType
+    _: KW_ONLY
+    affinity: str | None = None
+    index: bool = False
+
+
+class Column(Definition):
+    """A column that clients write.
+
+    Attributes:
+        type: `bool`, `i32`, `i64`, `f32`, `f64`, `str`, `bytes`, `timestamp` or `vector<f32,N>`.
+        nullable: Whether a row may have null here.
+        label: Whether its value becomes known after the row was scored. A label must be nullable, and only `Windows`
+            with `on` may read it. A `bool` label adds the columns `NAME_at` and `NAME_changes`, with its times.
+        stored: With False, only the models that score a write read the value, which is then discarded. Such a column
+            holds `bytes` or `str`.
+        min: The least number that clients may write.
+        max: The greatest number that clients may write.
+    """
+
+    name: str
+    type: str
+    _: KW_ONLY
+    nullable: bool = False
+    label: bool = False
+    stored: bool = True
+    min: float | None = None
+    max: float | None = None
+
+
+class Score(Definition):
+    """A column that a binding writes. Applying the binding adds it, so it rarely needs to be declared.
+
+    Declare one to choose its `type`, or to name it in `Latest` or in a `Lookup` before the binding exists.
+    """
+
+    name: str
+    type: str
+
+
+class Computed(Definition):
+    """A column that the grid computes from the row's other columns, features included.
+
+    Attributes:
+        expr: A SQL expression. If it fails on a row, the value is null.
+
+    Example::
+
+        Computed("amount_to_mean", "amount / nullif(mean_7d, 0)")
+    """
+
+    name: str
+    expr: str
+
+
+class Latest(Definition):
+    """A second map, which the grid writes, with the newest event of each entity.
+
+    Attributes:
+        map: The name of that map. Its key is the entity.
+        columns: The columns, features and scores that it copies. It always has the event time.
+        silent_after: Adds the column `silent`, which turns true after so long without an event.
+        forget_after: An entity's row expires after so long without an event.
+    """
+
+    map: str
+    _: KW_ONLY
+    columns: Sequence[str] = ()
+    silent_after: Duration | None = None
+    forget_after: Duration | None = None
+
+
+class Verify(Definition):
+    """The schedule and the threshold of `Map.verify`, which compares served features with recomputed ones.
+
+    Attributes:
+        every: The interval between two jobs. By default none is scheduled.
+        at: A time of day in UTC, such as `"02:30"`, from which the intervals count instead of midnight.
+        sample: The share of the entities that a job compares, above 0 and up to 1.
+        max_share: The share of a feature's values that may differ without an alert.
+    """
+
+    _: KW_ONLY
+    every: Duration | None = None
+    at: str | None = None
+    sample: float | None = None
+    max_share: float | None = None
+
+
+class Rolling(Definition):
+    """Features over the earlier events of a row's entity, such as the payments of its card.
+
+    Attributes:
+        entity: The column of the entity. It is also the affinity of the key.
+        time: The column of the event time: a timestamp that is not nullable.
+        features: The aggregates. One that a later spec leaves out is retired: new rows have null there.
+        lateness: An event that is older than its entity's newest by more than this gets no features.
+        keep: Windows over so many of an entity's newest events are exact.
+        future: An event from the future is refused, or gets the time `now`.
+
+    Example::
+
+        Rolling("card", time="time", features=[Count("count", over=["1h", "7d"])])
+    """
+
+    entity: str
+    _: KW_ONLY
+    time: str
+    features: Sequence[Feature] = ()
+    lateness: Duration | None = None
+    keep: int | None = None
+    future: Literal["refuse", "now"] | None = None
+    latest: Latest | None = None
+    verify: Verify | None = None
+
+
+class Windows(Definition):
+    """Features over the earlier events of another entity, such as a payment's merchant. The map needs `rolling`.
+
+    Attributes:
+        entity: A column or a SQL expression that gives a text, an integer or bytes.
+        read_by: The entity whose windows a row reads, by default `entity`. With `entity="receiver"` and
+            `read_by="sender"`, a transfer gets what its sender has received.
+        on: A `bool` label. The event is then that label turning true, and not the creation of the row.
+
+    Example::
+
+        Windows("merchant", on="is_fraud", features=[Count("merchant_frauds", over="30d")])
+    """
+
+    entity: str
+    _: KW_ONLY
+    read_by: str | None = None
+    on: str | None = None
+    features: Sequence[Feature]
+
+
+class Lookup(Definition):
+    """Columns of the row that another map has under a key.
+
+    Attributes:
+        name: The name of a `bool` column that says whether the row was found.
+        map: The other map.
+        key: The key in the other map: a column or a SQL expression.
+        columns: The columns to copy, each as `NAME_COLUMN`.
+        static: Whether the other map's rows never change, so that a backfill may give their values to old rows.
+
+    Example::
+
+        Lookup("shop", map="merchants", key="merchant", columns=["country"])  # adds `shop` and `shop_country`
+    """
+
+    name: str
+    _: KW_ONLY
+    map: str
+    key: str
+    columns: Sequence[str] = ()
+    static: bool = False
+
+
+class Context(Definition):
+    """The values that a write reads from other partitions before it is scored.
+
+    Attributes:
+        deadline: The longest wait for these reads. One that takes longer gives nulls. Files have `deadline_ms`.
+    """
+
+    _: KW_ONLY
+    deadline: Duration | None = None
+    windows: Sequence[Windows] = ()
+    lookups: Sequence[Lookup] = ()
+
+
+class MapSpec(Spec):
+    """The definition of a map. See `Spec`.
+
+    Args:
+        key: A `Key`, or the name of the sample's column or index that identifies a row.
+        sample: Rows as they will be written, as a frame of any kind. Their columns are added to `columns`, with the
+            types that they have there. All but the entity, the affinity and the event time are nullable. The spec does
+            not keep the rows.
+        labels: The columns to declare as nullable labels: see `Column`.
+        unstored: The columns to declare with `stored=False`.
+
+    Attributes:
+        kind: `feature` for rows with columns, or `plain` for opaque bytes. A plain map needs no `key`.
+        events: Whether rows are written once, after which only their labels change. It follows from `rolling`.
+        columns: The columns that clients write. A map without any is a set of keys.
+        computed: The columns that the grid computes from others.
+        scores: The columns that bindings write. One that is left out stays, and a binding adds those that it needs.
+        ttl: A row expires so long after a put.
+        max_idle: A row expires if it is neither read nor written for so long.
+        max_memory: The limit of the map's rows and windows in the whole cluster, such as `"2 GiB"`.
+        when_full: At a memory limit, writes are refused, or a plain map evicts the rows that are seldom read.
+        requires_approval: Whether a second user must approve each change of the map and its bindings.
+
+    Example::
+
+        payments = MapSpec(
+            "payments",
+            key="id",
+            sample=frame,
+            labels=["is_fraud"],
+            rolling=Rolling("card", time="time", features=[Mean("mean_7d", of="amount", over="7d")]),
+            computed=[Computed("amount_to_mean", "amount / nullif(mean_7d, 0)")],
+        )
+    """
+
+    KIND = "map"
+
+    _: KW_ONLY
+    kind: Literal["feature", "plain"] | None = None
+    key: Key | str | None = None
+    events: bool = False
+    columns: Sequence[Column] = ()
+    computed: Sequence[Computed] = ()
+    scores: Sequence[Score] = ()
+    ttl: Duration | None = None
+    max_idle: Duration | None = None
+    max_memory: str | None = None
+    when_full: Literal["refuse", "evict"] | None = None
+    requires_approval: bool = False
+    rolling: Rolling | None = None
+    context: Context | None = None
+    sample: InitVar[Any] = None
+    labels: InitVar[str | Sequence[str]] = ()
+    unstored: InitVar[str | Sequence[str]] = ()
+
+    def __post_init__(self, sample: Any, labels: str | Sequence[str], unstored: str | Sequence[str]) -> None:
+        super().__post_init__()
+        rows = None if sample is None else wrap(sample)
+        label_names = [labels] if isinstance(labels, str) else list(labels)
+        unstored_names = [unstored] if isinstance(unstored, str) else list(unstored)
+
+        if isinstance(self.key, str):
+            if rows is None:
+                hint = f'give a `sample`, or write `Key("{self.key}", "i64")`; in a file, `{{ name = .., type = .. }}`'
+                raise InvalidError(f"the key `{self.key}` has no type", hint)
+            object.__setattr__(self, "key", infer_key(rows, self.key))
+
+        columns = list(self.columns)
+        if rows is not None:
+            columns += self._undeclared_columns(rows, label_names)
+        columns = _changed(columns, "labels", label_names, label=True, nullable=True)
+        columns = _changed(columns, "unstored", unstored_names, stored=False)
+        object.__setattr__(self, "columns", tuple(columns))
+
+    def _undeclared_columns(self, sample: Frame, labels: list[str]) -> list[Column]:
+        # The grid adds the times of a label by itself. In the sample they may have no value yet, and so no type.
+        known = {*label_times(labels), *label_types(self.columns)}
+        known |= {each.name for each in self.columns} | {each.name for each in self.scores}
+
+        required = set()
+        if isinstance(self.key, Key):
+            known.add(self.key.name)
+            required.add(self.key.affinity)
+        if self.rolling:
+            required |= {self.rolling.entity, self.rolling.time}
+
+        names = [name for name in sample.data_names if name not in known]
+        return [Column(name, infer_type(sample, name), nullable=name not in required) for name in names]
+
+
+class MapArguments(TypedDict, total=False):
+    """The keyword arguments of `MapSpec`, for a function that passes them on."""
+
+    kind: Literal["feature", "plain"] | None
+    key: Key | str | None
+    events: bool
+    columns: Sequence[Column]
+    computed: Sequence[Computed]
+    scores: Sequence[Score]
+    ttl: Duration | None
+    max_idle: Duration | None
+    max_memory: str | None
+    when_full: Literal["refuse", "evict"] | None
+    requires_approval: bool
+    rolling: Rolling | None
+    context: Context | None
+    sample: Any
+    labels: str | Sequence[str]
+    unstored: str | Sequence[str]
+
+
+def infer_key(sample: Frame, name: str) -> Key:
+    """The key whose values are in the sample's column or index of this name."""
+    match kind := sample.column(name, "key").kind():
+        case "i64" | "str" | "bytes":
+            return Key(name, kind)
+    hint = 'keys are integers, texts or bytes: convert it, for example with `astype("Int64")`'
+    raise InvalidError(f"the key `{name}` is {kind or 'null'} in the sample", hint)
+
+
+def infer_type(sample: Frame, name: str) -> str:
+    """The grid's type for a column of the sample."""
+    kind = sample.column(name).kind()
+    if kind is None:
+        hint = "take a sample in which it has a value, or give it a type with `astype`"
+        raise InvalidError(f"the column `{name}` has neither a type nor a value in the sample", hint)
+    return kind
+
+
+def label_times(labels: Iterable[str]) -> dict[str, str]:
+    """The types of the columns in which the grid records the changes of these `bool` labels."""
+    return {label + suffix: kind for label in labels for suffix, kind in [("_at", "timestamp"), ("_changes", "str")]}
+
+
+def label_types(columns: Iterable[Column]) -> dict[str, str]:
+    """The types of the labels among these columns, and of the time columns that the grid adds for them."""
+    labels = {column.name: column.type for column in columns if column.label}
+    return labels | label_times(name for name, kind in labels.items() if kind == "bool")
+
+
+def _changed(columns: list[Column], argument: str, names: list[str], **changes: Any) -> list[Column]:
+    """The columns, with `changes` in those that an `argument` of `MapSpec` names."""
+    known = [column.name for column in columns]
+    if unknown := [name for name in names if name not in known]:
+        hint = f"the columns are {listed(known)}"
+        raise InvalidError(f"`{argument}` names {listed(unknown)}, which is not a column", hint)
+    return [replace(column, **changes) if column.name in names else column for column in columns]
