@@ -20,7 +20,9 @@ FEAST_GUIDE = ROOT / "src/docs/guides/feast.md"
 NETWORK_GUIDES = [ROOT / f"src/docs/guides/{name}.md" for name in ("texts", "images", "sensors")]
 #: src/burn/tests runs this one, because it builds burn.
 BURN_GUIDE = ROOT / "src/docs/guides/burn.md"
-GUIDES = sorted({*ROOT.glob("src/docs/guides/*.md")} - {FEAST_GUIDE, BURN_GUIDE, *NETWORK_GUIDES})
+#: python/tests runs this one, because it needs the Python package.
+PYTHON_GUIDE = ROOT / "src/docs/guides/python-definitions.md"
+GUIDES = sorted({*ROOT.glob("src/docs/guides/*.md")} - {FEAST_GUIDE, PYTHON_GUIDE, BURN_GUIDE, *NETWORK_GUIDES})
 PAGES = [ROOT / "README.md", *sorted(ROOT.glob("src/docs/start/*.md")), *GUIDES]
 #: The pages that a new user reads first.
 SMOKE_PAGES = ["README", "first-row", "first-score", "tutorial", "rolling-features"]
