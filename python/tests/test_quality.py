@@ -162,6 +162,8 @@ def test_a_predicted_class_alone_gives_the_accuracy(create, rows, address):
     outputs = {"predicted": ("f32", "label")}
     with pytest.raises(InvalidError, match="give no `log_loss`"):
         create("softmax", outputs, {"label": "minutes", "max_worse": {"log_loss": 0.1}})
+    with pytest.raises(InvalidError, match="predicts a class as f32, but the label is str"):
+        create("softmax", outputs, {"label": "speed"})
     stored, binding = create("softmax", outputs)
     stored.put_all(rows)
 

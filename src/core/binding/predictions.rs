@@ -124,8 +124,8 @@ impl JudgedPair {
                 .hint("one label cannot judge both: compare them without a label"));
         }
 
-        candidate.check_label(label)?;
-        baseline.check_label(label)?;
+        candidate.check_label(schema, label)?;
+        baseline.check_label(schema, label)?;
         Ok(JudgedPair([baseline, candidate]))
     }
 
@@ -230,7 +230,7 @@ impl Predictions {
     }
 
     /// Refuses a type of label that can never match what the model predicts.
-    fn check_label(&self, label: Kind) -> Result<()> {
+    fn check_label(&self, schema: &Schema, label: Kind) -> Result<()> {
         let is_number = matches!(label, Kind::I32 | Kind::I64 | Kind::F32 | Kind::F64);
         let Some(classes) = self.classes() else {
             if is_number {
@@ -239,6 +239,19 @@ impl Predictions {
             return Err(Error::invalid(format!("the model predicts a number, but the label is {label}"))
                 .hint("choose a numeric label"));
         };
+
+        // If the model lists no classes, only the type of its score says what they are.
+        if let Predictions::Class { column, .. } = self
+            && classes.is_empty()
+        {
+            let predicted = schema.columns()[*column].kind;
+            if (predicted == Kind::Str) != (label == Kind::Str) {
+                let message = format!("the model predicts a class as {predicted}, but the label is {label}");
+                return Err(
+                    Error::invalid(message).hint("choose a label that names classes as the model does")
+                );
+            }
+        }
 
         let fits = match label {
             Kind::Str => true,
