@@ -172,6 +172,8 @@ def test_a_damaged_directory_changes_nothing(exported, production, tmp_path):
 def test_an_export_replaces_the_earlier_one_and_keeps_other_files(exported, production):
     (exported / "users.toml").write_text("# Written by hand.\n")
     (exported / "models/README.md").write_text("Trained weekly.\n")
+    card = next(exported.glob("models/risk/*/")) / "CARD.md"
+    card.write_text("It scores payments.\n")
     with pytest.raises(NotFoundError, match="no resource to export"):
         production.export(exported)
 
@@ -184,8 +186,8 @@ def test_an_export_replaces_the_earlier_one_and_keeps_other_files(exported, prod
 
     (exported / "map.cache.toml").unlink()
     assert Path("binding.fee.toml") in production.export(exported).removed
-    left = sorted(str(path.relative_to(exported)) for path in exported.rglob("*"))
-    assert left == ["map.cache.toml", "models", "models/README.md", "users.toml"]
+    left = {*map(Path, ["map.cache.toml", "models/README.md", "users.toml"]), card.relative_to(exported)}
+    assert set(contents(exported)) == left
 
 
 def test_a_position_is_exported_as_the_class_that_it_stands_for(production, tmp_path):
@@ -246,6 +248,7 @@ def test_fetching_takes_a_grant_and_is_audited_and_users_stay_behind(exported, t
         whole = grids["root"].export(tmp_path / "whole")
         assert contents(whole.directory) == contents(exported)
         assert "the user `ann` is left out: it belongs to this cluster" in whole.notes
+        assert "the `reference.bin` of `risk@1` has the features of some rows" in str(whole.notes)
 
 
 def test_connectors_are_exported_and_backups_are_not(tmp_path):

@@ -38,7 +38,7 @@ use super::{
 use crate::{
     Client, channel,
     wire::{
-        from_status,
+        REFERENCE_FILE, from_status,
         v1::{self, fetch_request},
     },
 };
@@ -63,8 +63,8 @@ struct PlannedVersions {
 
 impl Client {
     /// Writes the resources that the caller may see into a directory, with the files of their models and
-    /// processors. [`apply_with_versions`](Self::apply_with_versions) makes another cluster equal. Rows,
-    /// users, identity providers, backup schedules and the values of secrets are not exported.
+    /// processors. [`apply_with_versions`](Self::apply_with_versions) makes another cluster equal. Maps'
+    /// rows, users, identity providers, backup schedules and the values of secrets are not exported.
     ///
     /// It replaces an earlier export in the directory, and keeps all other files. The same definitions give
     /// the same bytes.
@@ -75,7 +75,7 @@ impl Client {
     pub async fn export(&self, directory: &Path) -> Result<Exported> {
         let identity = self.call(Whoami {}).await?;
         let grants = identity.grants.iter().map(|grant| grant.parse()).collect::<Result<Vec<Grant>>>()?;
-        let Plan { resources, versioned, notes } = Plan::of(self.resources(None).await?, &grants)?;
+        let Plan { resources, versioned, mut notes } = Plan::of(self.resources(None).await?, &grants)?;
         if resources.is_empty() {
             return Err(Error::not_found("the cluster has no resource to export")
                 .hint("check its address, and the grants of your user"));
@@ -89,6 +89,13 @@ impl Client {
                 used.iter().filter_map(|number| Some((*deployed.contents.get(number)?, *number))).collect();
             for (content, number) in numbers {
                 let files = self.fetch_files(kind, &format!("{name}@{number}")).await?;
+                if files.iter().any(|(file, _)| file == REFERENCE_FILE) {
+                    notes.push(format!(
+                        "the `{REFERENCE_FILE}` of `{name}@{number}` has the features of some rows of its reference \
+                         data, which may be personal"
+                    ));
+                }
+
                 let name = name.clone();
                 let is_latest = used.last() == Some(&number);
                 staged = blocking(move || {

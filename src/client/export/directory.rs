@@ -150,7 +150,12 @@ fn exported_files(root: &Path) -> Result<BTreeSet<PathBuf>> {
                 files.extend([LATEST, ATTRIBUTES].map(|name| directory.join(name)));
             }
             for (_, version) in versions {
-                files.extend(entries(&version)?);
+                // A user may have added a file, such as a model card, which the checksums do not list.
+                let list = version.join(CHECKSUMS);
+                let lines = fs::read_to_string(&list).unwrap_or_default();
+                let names = lines.lines().filter_map(|line| plain_name(line.split_once("  ")?.1).ok());
+                files.extend(names.map(|name| version.join(name)));
+                files.push(list);
             }
         }
     }
