@@ -56,7 +56,7 @@ pub struct ChangeSet {
     /// The row count of each map in which the change may start jobs: a backfill, which computes added
     /// features for the stored rows, and a compaction after a drop. They start in the same step, so that no
     /// failure can leave the features without their backfill.
-    pub backfills: BTreeMap<String, u64>,
+    pub row_counts: BTreeMap<String, u64>,
     /// The present time, for those jobs and the revision logs of bindings.
     pub at: Timestamp,
     /// The user who applies it; none in a cluster without users.
@@ -105,7 +105,7 @@ impl ChangeSet {
             force: false,
             dropped: BTreeMap::new(),
             freeze: None,
-            backfills: BTreeMap::new(),
+            row_counts: BTreeMap::new(),
             at: Timestamp(0),
             by: None,
             expected: None,

@@ -176,7 +176,7 @@ impl Kind for MapSpec {
         }
 
         // The backfill starts in the same command, so that no failure can leave added features without one.
-        let Some(rows) = set.backfills.get(name).copied() else { return Ok(()) };
+        let Some(rows) = set.row_counts.get(name).copied() else { return Ok(()) };
         for task in catalog.map(name)?.jobs_since(before.as_deref()) {
             job_start::start(catalog, NewJob { rows, by: set.by, ..NewJob::new(name, task, set.at) })?;
         }

@@ -95,7 +95,7 @@ fn a_job_names_who_has_started_it_after_that_user_is_gone() {
     apply(&mut catalog, map).unwrap();
     let set = parse(&format!("{map}computed = [{{ name = 'next', expr = 'n + 1' }}]")).unwrap();
     catalog
-        .apply(&Command::Apply(ChangeSet { by: ann, backfills: [("t".into(), 0)].into(), ..set }))
+        .apply(&Command::Apply(ChangeSet { by: ann, row_counts: [("t".into(), 0)].into(), ..set }))
         .unwrap();
     catalog.apply(&Command::delete("user", "ann")).unwrap();
     for job in [JobId(1), JobId(3)] {

@@ -65,7 +65,7 @@ fn extend(catalog: &mut Catalog, column: &str) -> String {
         .replace("] # end", &format!(", {column}]"))
         .replace("features = [", "features = [{ name = 'added', agg = 'count', over = '2h' }, ");
     let mut set = parse(&text).unwrap();
-    set.backfills.insert("pay".into(), 0);
+    set.row_counts.insert("pay".into(), 0);
 
     let before = catalog.clone();
     catalog.apply(&Command::Apply(set.clone())).unwrap();

@@ -81,7 +81,7 @@ fn parse(texts: &[&str], target: Option<&Target>) -> Result<ChangeSet> {
 /// Applies a document, and returns `NAME OUTCOME` for each resource.
 fn apply(catalog: &mut Catalog, text: &str) -> Result<Vec<String>> {
     let mut set = parse(&[text], None)?;
-    set.backfills.insert("screening".into(), 7);
+    set.row_counts.insert("screening".into(), 7);
     for definition in &mut set.definitions {
         definition.token = Some(Digest::of(definition.name.as_bytes()));
     }

@@ -5,12 +5,12 @@
 //! catalog and checked there. The set is then proposed with the versions of the resources that the preview
 //! has seen. If another request has changed one of them meanwhile, the apply starts over.
 //!
-//! Before an apply changes a map, [`backfill`] works out what that means for the stored rows, and [`trial`]
+//! Before an apply changes a map, [`stored_rows`] works out what that means for the stored rows, and [`trial`]
 //! tries the new definitions on them. An empty map that cannot change in place is left to [`recreation`].
 
 mod assumed;
-mod backfill;
 pub(crate) mod recreation;
+mod stored_rows;
 pub(crate) mod trial;
 
 use std::sync::Arc;
@@ -177,7 +177,7 @@ impl Service {
         acts: &mut [Act],
     ) -> Result<Option<Vec<Applied>>> {
         let tokens = issue_tokens(&mut set)?;
-        self.request_backfills(&mut set);
+        self.request_jobs(&mut set);
 
         set.at = self.grid.time_of_day();
         let Preview { mut report, after, to_freeze } =
@@ -196,9 +196,9 @@ impl Service {
         self.check_providers(&after, &mut report).boxed().await;
         self.warn_of_slow_models(&after, &mut report);
         set.expected = Some(set.resource_versions(&before)?);
-        self.prepare_backfills(caller, &mut set, &before, &after).await?;
+        self.prepare_jobs(caller, &mut set, &before, &after).await?;
         if dry_run {
-            backfill::describe_costs(&set, &before, &after, &mut report);
+            stored_rows::describe_costs(&set, &before, &after, &mut report);
             warn_of_approval(&before, &after, &mut report);
             return Ok(Some(report));
         }
@@ -346,7 +346,7 @@ async fn preview(
             warn_of_alias_evictions(&before, &after, &mut report);
             warn_of_mixed_vectors(&before, &after, &mut report);
         }
-        backfill::warn_of_skew(&before, &after, &mut report)?;
+        stored_rows::warn_of_skew(&before, &after, &mut report)?;
 
         for applied in report.iter_mut().filter(|applied| applied.resource.kind == BindingSpec::KIND) {
             let binding = after.binding(&applied.resource.name)?;

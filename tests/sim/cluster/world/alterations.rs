@@ -53,7 +53,7 @@ impl World {
         let mut set = set.with_dropped(dropped.as_slice()).unwrap();
         set.force = true;
         set.at = clock::elapsed(self.now_us);
-        set.backfills.insert(tickets::MAP.to_owned(), 0);
+        set.row_counts.insert(tickets::MAP.to_owned(), 0);
         set.expected = Some(set.resource_versions(&catalog).unwrap());
 
         let command = Command::Apply(set);

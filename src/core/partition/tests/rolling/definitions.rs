@@ -76,7 +76,7 @@ fn features_and_a_binding_that_refuses_late_rows_exclude_each_other() {
 fn a_feature_and_its_backfill_come_in_one_step_which_can_be_repeated() {
     let mut catalog = Payments::new().bench.catalog;
     let Command::Apply(set) = payments(&rolling(&[COUNT, SUM])) else { unreachable!() };
-    let command = Command::Apply(ChangeSet { backfills: [("payments".to_owned(), 9)].into(), ..set });
+    let command = Command::Apply(ChangeSet { row_counts: [("payments".to_owned(), 9)].into(), ..set });
     catalog.apply(&command).unwrap();
     assert_eq!(
         catalog.job(JobId(1)).unwrap().task,

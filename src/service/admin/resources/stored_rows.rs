@@ -17,10 +17,10 @@ use crate::{access::Caller, query::size, service::Service};
 
 impl Service {
     /// Makes the set start the jobs that the stored rows of its maps need.
-    pub(super) fn request_backfills(&self, set: &mut ChangeSet) {
+    pub(super) fn request_jobs(&self, set: &mut ChangeSet) {
         let maps = set.definitions.iter().filter(|definition| definition.kind == MapSpec::KIND);
-        // The 0 stands for the map's number of rows, which `prepare_backfills` fills in.
-        set.backfills = maps.map(|map| (map.name.clone(), 0)).collect();
+        // The 0 stands for the map's number of rows, which `prepare_jobs` fills in.
+        set.row_counts = maps.map(|map| (map.name.clone(), 0)).collect();
     }
 
     /// Refuses to turn a state map that has rows into an event map, or the reverse, without `force`. Its
@@ -59,14 +59,14 @@ impl Service {
 
     /// Tries the set's rolling features on stored rows, and counts the rows for its jobs. `after` is the
     /// catalog with the set.
-    pub(super) async fn prepare_backfills(
+    pub(super) async fn prepare_jobs(
         &self,
         caller: &Caller,
         set: &mut ChangeSet,
         before: &Catalog,
         after: &Catalog,
     ) -> Result<()> {
-        for (name, rows) in &mut set.backfills {
+        for (name, rows) in &mut set.row_counts {
             let map = after.map(name)?;
             let before = before.map_by_id(map.id).map(|map| &**map);
 
@@ -90,7 +90,7 @@ impl Service {
 pub(super) fn describe_costs(set: &ChangeSet, before: &Catalog, after: &Catalog, report: &mut [Applied]) {
     for applied in report.iter_mut().filter(|applied| applied.resource.kind == MapSpec::KIND) {
         let name = &applied.resource.name;
-        let (Ok(map), Some(rows)) = (after.map(name), set.backfills.get(name)) else { continue };
+        let (Ok(map), Some(rows)) = (after.map(name), set.row_counts.get(name)) else { continue };
         let Some(old) = before.map_by_id(map.id) else { continue };
 
         for task in map.jobs_since(Some(old)) {
