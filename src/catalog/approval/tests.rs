@@ -66,7 +66,12 @@ impl Bank {
     }
 
     fn apply(&mut self, user: &str, text: &str) -> Result<Response> {
-        let mut set = ChangeSet::parse(&[ResourceFile { place: "test".into(), text: text.into() }], None)?;
+        self.apply_and_drop(user, text, &[])
+    }
+
+    fn apply_and_drop(&mut self, user: &str, text: &str, columns: &[String]) -> Result<Response> {
+        let set = ChangeSet::parse(&[ResourceFile { place: "test".into(), text: text.into() }], None)?;
+        let mut set = set.with_dropped(columns)?;
         set.by = Some(self.id(user));
         set.expected = Some(set.resource_versions(&self.0)?);
         for definition in &mut set.definitions {
@@ -314,4 +319,19 @@ fn one_user_cannot_take_all_places() {
 
     bank.review("ann", ReviewAction::Reject, 1).unwrap();
     bank.propose("ann", &rules(99));
+}
+
+#[test]
+fn the_drop_of_a_retired_feature_waits_and_is_shown() {
+    let mut bank = Bank::new();
+    let retired = MAPS.replace("['1h', '1d']", "['1h']");
+    let change = bank.propose("ann", &retired);
+    bank.approve("bob", change).unwrap();
+
+    let Ok(Response::Held { change }) = bank.apply_and_drop("ann", &retired, &["logins.n_1d".to_owned()])
+    else {
+        panic!("the drop does not wait for an approver");
+    };
+    assert_eq!(bank.diff(change), ["+ dropped_columns = \"n_1d\""]);
+    assert!(bank.0.pending_change(change).unwrap().request().ends_with("--drop"));
 }

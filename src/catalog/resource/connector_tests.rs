@@ -321,3 +321,13 @@ fn restored_connectors_are_paused_and_resume_only_with_a_valid_position() {
         assert_eq!(catalog.connector("out").unwrap().state, RunState::Running);
     }
 }
+
+#[test]
+fn a_column_is_not_redefined_while_the_condition_of_a_sink_reads_it() {
+    let mut catalog = defined();
+    let retyped = MAP.replace("'amount', type = 'f64'", "'amount', type = 'i64', nullable = true");
+    let set = parse(&retyped).unwrap().with_dropped(&["pay.amount".to_owned()]).unwrap();
+
+    let error = catalog.apply(&Command::Apply(set)).unwrap_err();
+    assert_eq!(error.message, "sink `out`: `where` reads the redefined column `amount`");
+}

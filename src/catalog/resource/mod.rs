@@ -19,6 +19,8 @@ mod connector;
 #[cfg(test)]
 mod connector_tests;
 mod dead_letters;
+#[cfg(test)]
+mod dropping_tests;
 pub(crate) mod events;
 #[cfg(test)]
 mod file_reference;
