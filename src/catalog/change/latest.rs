@@ -116,6 +116,8 @@ fn copied_kind(parent: &Map, schema: &Schema, name: &str) -> Result<Kind> {
     if column.is_hidden() {
         return Err(Error::invalid(format!("the column `{name}` is the grid's own")).hint("leave it out"));
     }
+    parent.check_not_retired(name)?;
+
     // A lookup of the latest map would carry the label into the features of a model, which no label may reach
     // (protocol rule 66).
     if parent.enrichment.label_of(schema, name).is_some() {

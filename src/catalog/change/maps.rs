@@ -181,6 +181,12 @@ pub(crate) fn check(catalog: &Catalog, name: &str) -> Result<()> {
     check_unstored(catalog, map)?;
     Enricher::compile(map.shape(), catalog.partition_count, &|name| Ok(catalog.map(name)?.shape()))?;
 
+    for lookup in map.enrichment.lookups() {
+        let other = catalog.map(&lookup.map)?;
+        let copied = lookup.columns.iter().try_for_each(|name| other.check_not_retired(name));
+        copied.map_err(|error| error.within(format_args!("lookup `{}`", lookup.name)))?;
+    }
+
     check_looked_up(catalog, map)?;
     match map.latest() {
         Some(latest) => check_looked_up(catalog, catalog.map(&latest.map)?),
@@ -195,6 +201,9 @@ fn check_looked_up(catalog: &Catalog, map: &Map) -> Result<()> {
 
     for other in catalog.maps() {
         for lookup in other.enrichment.lookups().filter(|lookup| lookup.map == map.name) {
+            let copied = lookup.columns.iter().try_for_each(|name| map.check_not_retired(name));
+            copied.map_err(|error| error.within("a lookup of another map"))?;
+
             let differs = |name: &&String| kind(map, name) != kind(other, &lookup.copy_of(name));
             if let Some(name) = lookup.columns.iter().find(differs) {
                 return Err(Error::conflict(format!(

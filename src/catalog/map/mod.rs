@@ -141,6 +141,21 @@ impl Map {
         self.backfillable_columns().chain(lookups).collect()
     }
 
+    /// Refuses a definition that reads a retired column of this map. New rows have null there, and the map's spec
+    /// lacks the column, so the definitions could not be applied to another cluster.
+    pub(crate) fn check_not_retired(&self, name: &str) -> Result<()> {
+        let is_derived = |column: &Column| column.is_derived && !column.is_hidden();
+        let column = self.schema().and_then(|schema| schema.named(name));
+        if !column.is_some_and(is_derived) || self.active_columns().contains(name) {
+            return Ok(());
+        }
+        Err(Error::conflict(format!(
+            "it reads the column `{name}`, which the definition of `{}` lacks",
+            self.name
+        ))
+        .hint("keep that column for as long as anything reads it, or drop it together with its copies"))
+    }
+
     /// The names of the active columns that a backfill can compute: features, the columns of static lookups,
     /// and computed columns.
     pub fn backfillable_columns(&self) -> impl Iterator<Item = String> + '_ {

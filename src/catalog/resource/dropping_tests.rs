@@ -94,3 +94,26 @@ fn an_empty_map_keeps_what_the_lookups_of_other_maps_need() {
     }
     apply_to_empty(&mut catalog.clone(), &PAYMENTS.replace("'id'", "'number'")).unwrap();
 }
+
+#[test]
+fn a_feature_is_not_retired_while_another_definition_names_it() {
+    let retired = PAYMENTS.replace("{ name = 'n', agg = 'count', over = '1h' }", "");
+    let error = apply(&mut defined(""), &retired).unwrap_err();
+    assert!(error.message.contains("[rolling.latest]: it reads the column `n`"), "{error}");
+
+    let sink = "[connection.bus]\ntype = 'kafka'\nbrokers = ['kafka:9092']
+        [sink.out]\nconnection = 'bus'\nmap = 'pay'\ntopic = 'alerts'\nwhere = 'n > 3'";
+    let mut catalog = founded();
+    apply(&mut catalog, &(PAYMENTS.replace("latest =", "# latest =") + sink)).unwrap();
+    let error = apply(&mut catalog, &retired.replace("latest =", "# latest =")).unwrap_err();
+    assert!(error.message.contains("sink `out`: `where`: it reads the column `n`"), "{error}");
+
+    let shops =
+        "[map.shops]\nkey = { name = 'id', type = 'i64' }\ncomputed = [{ name = 'c', expr = '1 + x' }]
+        columns = [{ name = 'x', type = 'i64' }]\n";
+    let orders = "[map.orders]\nkey = { name = 'id', type = 'i64' }\ncolumns = [{ name = 's', type = 'i64' }]
+        context.lookups = [{ name = 'shop', map = 'shops', key = 's', columns = ['c'] }]";
+    let mut catalog = defined(&format!("{shops}{orders}"));
+    let error = apply(&mut catalog, &shops.replace("computed =", "# computed =")).unwrap_err();
+    assert!(error.message.contains("a lookup of another map: it reads the column `c`"), "{error}");
+}

@@ -186,13 +186,19 @@ pub(super) fn check(catalog: &Catalog, sink: &Sink) -> Result<()> {
 
     let map = catalog.map(&spec.map)?;
     if let Some(condition) = &spec.condition {
-        Predicate::parse(condition, &map.scope()).map_err(|error| error.within("`where`"))?;
+        check_condition(condition, map).map_err(|error| error.within("`where`"))?;
     }
     if let Some(key) = &spec.key {
         check_key(spec, key, map)?;
     }
 
     conflicts::check_sink(catalog, sink)
+}
+
+fn check_condition(condition: &str, map: &Map) -> Result<()> {
+    let predicate = Predicate::parse(condition, &map.scope())?;
+    let Some(schema) = map.schema() else { return Ok(()) };
+    predicate.columns().try_for_each(|index| map.check_not_retired(&schema.columns()[index].name))
 }
 
 /// Refuses to redefine a column that the condition of a sink reads. Without the old values, the sink could
