@@ -194,12 +194,12 @@ impl Predictions {
         if let Some(score) = probability
             && let Some(columns) = ProbabilityColumns::find(&stored, score.location.output, model)
         {
-            let classes = classes_of(model.outputs[score.location.output].labels());
+            let classes = classes_of(model.outputs[score.location.output].labels())?;
             return Ok(Predictions::Probabilities { classes, columns });
         }
         if let Some(score) = with_role(OutputRole::Label).next() {
             let listed = model.outputs.iter().find(|output| output.role == OutputRole::Probabilities);
-            let classes = classes_of(listed.into_iter().flat_map(|output| output.labels()));
+            let classes = classes_of(listed.into_iter().flat_map(|output| output.labels()))?;
             return Ok(Predictions::Class { classes, column: score.column });
         }
         if probability.is_some() {
@@ -374,8 +374,15 @@ impl ProbabilityColumns {
     }
 }
 
-fn classes_of<'a>(names: impl Iterator<Item = &'a str>) -> Classes {
-    names.map(|name| canonical_label(name).to_owned()).zip(0..).collect()
+fn classes_of<'a>(names: impl Iterator<Item = &'a str>) -> Result<Classes> {
+    let mut classes = Classes::new();
+    for (position, name) in names.enumerate() {
+        if classes.insert(canonical_label(name).to_owned(), position).is_some() {
+            let message = format!("a label cannot tell the class `{}` from another", shown_name(name));
+            return Err(Error::invalid(message).hint("`1`, `1.0` and `true` count as one class: rename it"));
+        }
+    }
+    Ok(classes)
 }
 
 /// The class that a value names, in the spelling of [`Classes`]: `true`, `1` and `1.0` are the same class.
