@@ -162,8 +162,8 @@ impl BindingSpec {
     fn check_model(&self) -> std::result::Result<(), SpecError> {
         if self.model.is_some() && self.outputs.is_empty() {
             let error = Error::invalid("the binding stores no output").hint(
-                "under [outputs] say which score column takes which output: \
-                 `risk = \"probabilities.fraud\"`",
+                "say which score column takes which output: `outputs = { risk = \"probabilities.fraud\" }` for a \
+                 classifier, or `outputs = { eta = \"prediction\" }` for a regressor",
             );
             return Err(SpecError::at("outputs")(error));
         }

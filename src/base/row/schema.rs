@@ -228,10 +228,11 @@ impl Schema {
     /// The first few names of columns, for a hint.
     fn listing(&self) -> String {
         const SHOWN: usize = 12;
+        let visible: Vec<_> = self.columns.iter().filter(|column| !column.is_hidden()).collect();
         let mut names: Vec<_> =
-            self.columns.iter().take(SHOWN).map(|column| format!("`{}`", column.name)).collect();
-        if self.columns.len() > SHOWN {
-            names.push(format!("{} more", self.columns.len() - SHOWN));
+            visible.iter().take(SHOWN).map(|column| format!("`{}`", column.name)).collect();
+        if visible.len() > SHOWN {
+            names.push(format!("{} more", visible.len() - SHOWN));
         }
         names.join(", ")
     }

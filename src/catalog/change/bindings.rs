@@ -173,7 +173,8 @@ pub(super) fn install(catalog: &mut Catalog, binding: Binding) {
 pub(super) fn in_rollout(candidate: &Candidate, consequence: &str) -> Error {
     let Binding { name, revision, .. } = &*candidate.binding;
     Error::conflict(format!("binding `{name}`: revision {revision} is its candidate, and {consequence}"))
-        .hint(format!("first run `embergrid binding promote {name}` or `embergrid binding rollback {name}`"))
+        .hint(format!("first drop it with `embergrid binding rollback {name}`, or make it serve with `embergrid binding \
+             promote {name}`"))
 }
 
 /// The deployed model version that a spec names, by its number or by an alias.

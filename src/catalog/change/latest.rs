@@ -40,7 +40,12 @@ pub(super) fn check_kept(parent: &Map, file: &MapFile, dropped: &[String]) -> Re
         return Err(loss(present, "lacks `silent_after`"));
     }
     match present.columns.iter().find(|name| !requested.columns.contains(name) && !dropped.contains(name)) {
-        Some(name) => Err(loss(present, &format!("lacks the column `{name}`"))),
+        Some(name) => Err(Error::conflict(format!("[rolling.latest] lacks the column `{name}`")).hint(format!(
+            "put it back, or drop it from both maps with `--drop {}.{name}`; to take it only out of `{latest}`, first \
+             run `embergrid delete map {latest}`, which deletes the latest rows",
+            parent.name,
+            latest = present.map
+        ))),
         None => Ok(()),
     }
 }

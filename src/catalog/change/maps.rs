@@ -107,7 +107,9 @@ fn keep_affinity(catalog: &Catalog, file: &mut MapFile) -> Result<()> {
     if let Some(entity) = entity {
         let mut columns = requested.columns().to_vec();
         columns[entity].is_affinity = true;
-        *requested = Schema::new(requested.id(), columns)?;
+        *requested = Schema::new(requested.id(), columns).map_err(|error| {
+            error.hint("it is the entity of the map's [rolling], which the file leaves out")
+        })?;
     }
     Ok(())
 }
@@ -457,9 +459,10 @@ fn check_kept_values(map: &Map, present: &Schema, requested: &Schema, dropped: &
         };
         if let Some(difference) = old.lost_by(new) {
             return Err(Error::conflict(format!("the column `{name}` {difference}")).hint(format!(
-                "stored values must stay valid, so a column can only become nullable, wider or less bounded; add \
-                 another column and fill it with `embergrid job update`, or discard the values: declare it with \
-                 `nullable = true`, and repeat with {option}"
+                "stored values must stay valid, so a column can only become nullable, less bounded, or wider (i32 to \
+                 i64, f32 to f64); add another column and fill it with `embergrid job update`, or discard the values \
+                 with {option}, which needs a nullable column, and write new ones with `embergrid map update {}`",
+                map.name
             )));
         }
     }

@@ -249,7 +249,7 @@ fn candidate_changes(before: &Binding, after: &Binding) -> Vec<String> {
             if candidate.binding.spec.decision.is_none() && plan.max_worse.is_empty() {
                 changes.push(
                     "it has no [decision], so the guards notice failed and late scores, but not different \
-                     ones"
+                     ones; `label` and `max_worse` under [rollout] stop a model that is worse"
                         .to_owned(),
                 );
             }

@@ -45,7 +45,14 @@ pub(super) fn find(
     key_kind: Option<KeyKind>,
     schema: &Schema,
 ) -> Result<Computation> {
-    let Some(text) = expressions.get(name) else { return from_column(name, element, schema) };
+    let Some(text) = expressions.get(name) else {
+        if let Err(error) = schema.require(name) {
+            let example = format!("`features = {{ {name} = \"SQL\" }}`");
+            let columns = error.hint.clone().unwrap_or_default();
+            return Err(error.hint(format!("add it to the map, or to the binding as {example}; {columns}")));
+        }
+        return from_column(name, element, schema);
+    };
 
     // The name of another column is not parsed, so it needs no quotes even if it is no SQL identifier.
     let text = text.trim();

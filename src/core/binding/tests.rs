@@ -507,7 +507,8 @@ fn features_must_be_columns_of_their_type() {
     };
     assert_eq!(
         refusal("amont"),
-        "binding `risk`: input `X`: feature `amont`: there is no column `amont` (did you mean `amount`?)"
+        "binding `risk`: input `X`: feature `amont`: there is no column `amont` (add it to the map, or \
+         to the binding as `features = { amont = \"SQL\" }`; did you mean `amount`?)"
     );
     assert_eq!(
         refusal("country"),
@@ -586,7 +587,8 @@ fn a_command_that_would_break_a_binding_is_not_admitted() {
     let step = Command::set_alias("fraud", "champion", 4);
     assert_eq!(
         admit(&catalog, &step).unwrap_err().to_string(),
-        "binding `risk`: input `X`: feature `amuont`: there is no column `amuont` (did you mean `amount`?)"
+        "binding `risk`: input `X`: feature `amuont`: there is no column `amuont` (add it to the map, or \
+         to the binding as `features = { amuont = \"SQL\" }`; did you mean `amount`?)"
     );
     assert_eq!(catalog, before);
 }

@@ -279,7 +279,7 @@ impl Backtest {
             };
             return Err(Error::invalid("the backtest has no rows").hint(hint));
         }
-        report.warnings.extend(exclusions);
+        report.warnings.extend(exclusions.iter().cloned());
 
         if summary.undecided > 0 {
             let rows = summary.undecided;
@@ -294,11 +294,15 @@ impl Backtest {
             return Ok(Comparison { quality: None, ..report });
         }
         if summary.paired.labelled == 0 {
-            return Err(Error::invalid(format!(
-                "the label `{}` is null in every row",
-                shown_name(label.expression.text())
-            ))
-            .hint("write the labels first, or select older rows"));
+            let label = shown_name(label.expression.text());
+            if exclusions.is_empty() {
+                return Err(Error::invalid(format!("the label `{label}` is null in every row"))
+                    .hint("write the labels first, or select older rows"));
+            }
+
+            // The rows with labels are likely among those that were left out.
+            let message = format!("the label `{label}` is null in every row that is left to compare");
+            return Err(Error::invalid(message).hint(exclusions.join("; ")));
         }
 
         // The quality against a number or a class is in the report already.

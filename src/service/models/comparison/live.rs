@@ -72,6 +72,13 @@ impl Handle<Compare> for Service {
             sum.merge(part);
         }
         let mut report = pairing.report(&sum);
+        if report.skipped > 0 {
+            report.warnings.push(
+                "skipped rows may still be waiting for the shadow, which takes at most a tenth of a core: compare \
+                 again in a moment"
+                    .to_owned(),
+            );
+        }
         report.warnings.extend(warnings);
         Ok(report)
     }
