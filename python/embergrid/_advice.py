@@ -9,6 +9,7 @@ that each becomes a call that exists.
 import json
 import re
 import shlex
+import tomllib
 import warnings
 from dataclasses import dataclass
 from functools import lru_cache
@@ -108,6 +109,20 @@ ARGUMENTS = {
     "--where": "where={}",
 }
 
+#: The keys of resource files that messages advise as TOML, such as `nullable = true`. Specs have them as arguments.
+SETTINGS = {
+    "adverse",
+    "affinity",
+    "events",
+    "features",
+    "kind",
+    "label",
+    "nullable",
+    "on_deadline",
+    "outputs",
+    "static",
+}
+
 #: The options that only choose a file, or the form of the output.
 IGNORED_OPTIONS = {"-f", "--columns"}
 #: What a message adds for callers other than the command, which is now said twice.
@@ -117,7 +132,8 @@ PLACEHOLDER = re.compile(r"\b[A-Z]+\b")
 
 def in_python(message: str) -> str:
     """The message with a Python call for each command in backticks. Commands for a node's own machine stay."""
-    return re.sub(r"`([^`]+)`", lambda quoted: f"`{_translate(quoted[1])}`", REMARKS.sub("", message))
+    message = REMARKS.sub("", message).replace("the baseline `stable`", '`baseline="stable"`')
+    return re.sub(r"`([^`]+)`", lambda quoted: f"`{_translate(quoted[1])}`", message)
 
 
 def warn(message: str) -> None:
@@ -154,6 +170,9 @@ def _translate(text: str) -> str:
     if " " not in text and not text.startswith("--"):
         return text
 
+    if text.partition(" = ")[0] in SETTINGS:
+        return _setting(text)
+
     line = re.sub(r"^embergrid (--json )?", "", text)
     try:
         command = Command.parse(line)
@@ -172,6 +191,15 @@ def _translate(text: str) -> str:
         return text
     best = min(patterns, key=lambda each: _distance(command, _PATTERNS[each]))
     return _fill(CALLS[best], _PATTERNS[best], command)
+
+
+def _setting(text: str) -> str:
+    """A line of TOML as a keyword argument. Any other text, such as a SQL condition, stays."""
+    try:
+        [(key, value)] = tomllib.loads(text).items()
+    except ValueError:
+        return text
+    return f"{key}={value if isinstance(value, bool) else json.dumps(value, ensure_ascii=False, default=str)}"
 
 
 def _fits(command: Command, pattern: Command, least: int) -> bool:

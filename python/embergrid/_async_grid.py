@@ -24,7 +24,7 @@ from ._frames import Frame, NumpyFrame, listed, wrap
 from ._jobs import to_job
 from ._model import ModelVersion, Score, move_alias
 from ._parameters import Parameters
-from ._resources import Declared, Resource, documents, kind_name, to_spec, with_advice
+from ._resources import Declared, Resource, documents, kind_name, sources, to_spec, with_advice
 from ._results import Applied, Defined, Deployed, Job
 from ._session import AsyncioSession, Session
 from ._settings import Address, File, Token
@@ -276,10 +276,12 @@ class AsyncGrid(AsyncAdministration):
         self, resources: Declared, *, dry_run: bool = False, force: bool = False, drop: str | Sequence[str] = ()
     ) -> list[Applied]:
         """See `Grid.apply`."""
-        files = [{"place": place, "text": text} for place, text in documents(resources)]
+        given = sources(resources)
+        files = [{"place": place, "text": text} for source in given for place, text in documents(source)]
+        paths = [source for source in given if isinstance(source, Path)]
         dropped = [drop] if isinstance(drop, str) else list(drop)
         return await apply_with_versions(
-            self._session, resources, documents=files, dry_run=dry_run, force=force, drop=dropped
+            self._session, paths, documents=files, dry_run=dry_run, force=force, drop=dropped
         )
 
     async def export(self, directory: File) -> Exported:

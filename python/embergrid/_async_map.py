@@ -29,6 +29,9 @@ type Entity = str | int | bytes
 #: One value of an entity, or several.
 type Entities = Entity | Iterable[Entity]
 
+#: The only columns of a plain map's rows, which `head` shows although their names are the grid's own.
+PLAIN_COLUMNS = {"__key", "__value", "__affinity"}
+
 
 class AsyncMap:
     """A `Map` for asyncio. Concurrent calls share the connections and are batched."""
@@ -384,7 +387,8 @@ class AsyncMap:
 
     async def head(self, n: int = 5) -> pd.DataFrame:
         """See `Map.head`."""
-        return (await self.query(limit=n)).to_pandas()
+        frame = (await self.query(limit=n)).to_pandas()
+        return frame.drop(columns=[name for name in frame if name.startswith("__") and name not in PLAIN_COLUMNS])
 
     async def size(self) -> int:
         """See `Map.size`."""

@@ -139,7 +139,7 @@ class Binding:
     def compare(self, *, since: Seconds | None = None) -> Comparison:
         """Compares the candidate with the stable revision on live writes.
 
-        If the candidate's `[rollout]` names a `label`, `quality` judges both on the rows whose labels have arrived.
+        If the candidate's `Rollout` names a `label`, `metrics` judges both on the rows whose labels have arrived.
 
         Args:
             since: Only the writes of this last period: `"1h"`, seconds or a `timedelta`.

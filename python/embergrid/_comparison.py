@@ -5,6 +5,9 @@ from typing import Any, Literal
 
 import pandas as pd
 
+from ._advice import in_python
+from .errors import InvalidError
+
 SIDES = ["baseline", "candidate"]
 
 
@@ -46,43 +49,62 @@ class Quality:
 
 @dataclass(frozen=True, eq=False)
 class Comparison:
-    """A candidate compared with a baseline. The frames describe the rows on which both sides work."""
+    """A candidate compared with a baseline. The frames describe the rows on which both sides work.
+
+    Attributes:
+        rows: The live writes, or the stored rows that were selected.
+        skipped: The rows that a backtest leaves out, or that the shadow has not had time for, perhaps not yet.
+        compared: The rows on which the baseline works.
+        changed: Those of them with another outcome under the candidate.
+        canary: The live writes that were assigned to the candidate: `rows`, `failed` and `late`. None in a backtest.
+        sides: By side: `revision`, `model`, `failed` rows, one `error`, and the CPU time per row `cost_us`.
+        scores: The values of `baseline` and `candidate` for each score `column` and `quantile`, within 0.4 %.
+        decisions: The `rows` for each decision `column` and pair of outcomes: `baseline` and `candidate`. Also their
+            `sum`, if a backtest names a column.
+        sum: The column behind those sums.
+        changed_rows: The rows with another outcome, or a hash sample of 100. The columns are `key` as text, `affinity`,
+            `column`, `baseline` and `candidate`.
+        rules: The hits under `baseline` and `candidate` for each decision `column` and `rule`.
+        quality: Both sides against the label of the backtest, or on live writes that of the candidate's `Rollout`.
+        warnings: Limits of these figures, one sentence each.
+    """
 
     binding: str
-    #: The live writes, or the stored rows that were selected.
     rows: int
-    #: The rows that the shadow has had no time for, or that a backtest leaves out.
     skipped: int
-    #: The rows on which the baseline works, and those of them with another outcome under the candidate.
     compared: int
     changed: int
-    #: The live writes that were assigned to the candidate: `rows`, `failed` and `late`. None in a backtest.
     canary: dict[str, int] | None
-    #: By side: `revision`, `model`, `failed` rows, one `error`, and the CPU time per row `cost_us`.
     sides: pd.DataFrame
-    #: The values of `baseline` and `candidate` for each score `column` and `quantile`, within 0.4 %.
     scores: pd.DataFrame
-    #: The `rows` for each decision `column` and pair of outcomes: `baseline` and `candidate`.
-    #: Also their `sum`, if a backtest names a column.
     decisions: pd.DataFrame
-    #: The column behind those sums.
     sum: str | None
-    #: The rows with another outcome, or a hash sample of 100.
-    #: The columns are `key` as text, `affinity`, `column`, `baseline` and `candidate`.
     changed_rows: pd.DataFrame
-    #: The hits under `baseline` and `candidate` for each decision `column` and `rule`.
     rules: pd.DataFrame
-    #: None without a label: that of the backtest, or on live writes that of the candidate's `[rollout]`.
     quality: Quality | None
-    #: Limits of these figures, one sentence each.
     warnings: list[str]
+
+    @property
+    def metrics(self) -> pd.DataFrame:
+        """The `Quality.metrics` of both sides.
+
+        Raises:
+            InvalidError: The comparison has no label, or a side has failed on every row.
+        """
+        if self.quality is not None:
+            return self.quality.metrics
+
+        if errors := self.sides["error"].dropna().tolist():
+            raise InvalidError("the comparison has no metrics", f"a side has failed: {errors[0]}")
+        hint = "give `backtest` a `label=`, or shadow a `BindingSpec` with `rollout=Rollout(label=...)`"
+        raise InvalidError("the comparison has no label to judge the models by", hint)
 
     def __repr__(self) -> str:
         return _text(self)
 
 
 def to_comparison(report: dict[str, Any]) -> Comparison:
-    frames = {
+    frames: dict[str, Any] = {
         "sides": pd.DataFrame([report[side] for side in SIDES], SIDES).astype({"revision": "Int64"}),
         "scores": _frame(report["scores"], ["column"], ["quantile", *SIDES]),
         "decisions": _frame(report["decisions"], ["column", *SIDES, "rows"], ["sum"] if report["sum"] else []),
@@ -90,6 +112,7 @@ def to_comparison(report: dict[str, Any]) -> Comparison:
         "rules": _frame(report["rules"], ["column", "rule", *SIDES], []),
         "quality": report["quality"] and _to_quality(report["quality"]),
     }
+    frames["warnings"] = [in_python(warning) for warning in report["warnings"]]
     return Comparison(**{name: value for name, value in (report | frames).items() if name not in SIDES})
 
 

@@ -26,16 +26,15 @@ class Exported:
 
 
 async def export_to(session: Session, directory: str | os.PathLike[str]) -> Exported:
-    path = Path(directory)
+    path = Path(directory).expanduser()
     return Exported(path, *await session.run((await session.client()).export(path)))
 
 
 async def fetch_to(session: Session, model: str, directory: str | os.PathLike[str]) -> list[Path]:
-    return await session.run((await session.client()).fetch_model(model, Path(directory)))
+    return await session.run((await session.client()).fetch_model(model, Path(directory).expanduser()))
 
 
-async def apply_with_versions(session: Session, source: object, **request: Any) -> list[Applied]:
-    """Makes the call `Apply` for documents from `source`. If that is an export, its models are deployed first."""
-    paths = [Path(source)] if isinstance(source, str | os.PathLike) else []
+async def apply_with_versions(session: Session, paths: list[Path], **request: Any) -> list[Applied]:
+    """Makes the call `Apply`. If one of the `paths` of its documents is an export, its models are deployed first."""
     reply = await session.run((await session.client()).apply(to_json(request), paths))
-    return [Applied(**each) for each in json.loads(reply)]
+    return [Applied(**each, is_dry_run=request["dry_run"]) for each in json.loads(reply)]

@@ -14,8 +14,9 @@ from .errors import InvalidError
 
 #: `kind`, `name`, `spec` and `status`.
 type Resource = dict[str, Any]
-#: One spec or several, or the path of a resource file or of a directory.
-type Declared = Spec | Sequence[Spec] | str | os.PathLike[str]
+#: A spec, or the path of a resource file or of a directory.
+type Source = Spec | str | os.PathLike[str]
+type Declared = Source | Sequence[Source]
 
 
 def kind_name(kind: type[Spec]) -> str:
@@ -60,32 +61,39 @@ def _is_document(file: Path) -> bool:
     return file.suffix.lower() in {".toml", ".json"} and not file.name.startswith(".") and not file.is_dir()
 
 
-def documents(declared: Declared) -> list[tuple[str, str]]:
-    """The name and the text of each document."""
-    if isinstance(declared, Spec):
-        declared = [declared]
+def sources(declared: Declared) -> list[Spec | Path]:
+    """The specs and the paths that `apply` was given."""
     if isinstance(declared, Mapping):
         if "spec" in declared:
             raise InvalidError("`apply` takes no resource from `get`", "`grid.spec` returns its definition")
         # A resource file that is parsed already.
         declared = from_document(declared)
-    if not isinstance(declared, str | os.PathLike):
-        return [_document(spec) for spec in declared]
 
-    if isinstance(declared, str) and "\n" in declared:
+    given = [declared] if isinstance(declared, Spec | str | os.PathLike) else list(declared)
+    if not given:
+        raise InvalidError("there is nothing to apply", "give a spec such as a `MapSpec`, or a path")
+    return [_source(each) for each in given]
+
+
+def _source(given: object) -> Spec | Path:
+    if isinstance(given, Spec):
+        return given
+    if not isinstance(given, str | os.PathLike):
+        hint = "give specs such as `MapSpec` and `BindingSpec`; `grid.specs()` returns those of a cluster"
+        raise InvalidError(f"`apply` takes no {type(given).__name__}", hint)
+    if isinstance(given, str) and "\n" in given:
         raise InvalidError(
             "`apply` reads a string as a path, but this one has several lines", "pass `embergrid.from_toml(text)`"
         )
-    path = Path(declared)
-    files = sorted(filter(_is_document, path.iterdir())) if path.is_dir() else [path]
+    return Path(given).expanduser()
+
+
+def documents(source: Spec | Path) -> list[tuple[str, str]]:
+    """The name and the text of each document. The line in an error of a spec is that of `print(spec)`."""
+    if isinstance(source, Spec):
+        return [(type(source).__name__, str(source))]
+
+    files = sorted(filter(_is_document, source.iterdir())) if source.is_dir() else [source]
     if not files:
-        raise InvalidError(f"the directory `{path}` has no file `*.toml` or `*.json`")
+        raise InvalidError(f"the directory `{source}` has no file `*.toml` or `*.json`")
     return [(str(file), file.read_text(encoding="utf-8")) for file in files]
-
-
-def _document(spec: Spec) -> tuple[str, str]:
-    """The line in an error of this document is that of `print(spec)`."""
-    if not isinstance(spec, Spec):
-        hint = "give specs such as `MapSpec` and `BindingSpec`; `grid.specs()` returns those of a cluster"
-        raise InvalidError(f"`apply` takes no {type(spec).__name__}", hint)
-    return type(spec).__name__, str(spec)

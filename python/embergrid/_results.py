@@ -184,6 +184,7 @@ class Applied:
         diff: One line for each value of the spec that was removed (`-`) or added (`+`).
         changes: One sentence for each consequence, such as the effect on stored rows.
         token: The access token of a user that was created. It cannot be read later.
+        is_dry_run: Whether this is only what would have happened.
     """
 
     resource: dict[str, Any]
@@ -191,13 +192,15 @@ class Applied:
     diff: list[str]
     changes: list[str]
     token: str | None = None
+    is_dry_run: bool = False
 
     def __post_init__(self) -> None:
         self.changes = [in_python(change) for change in self.changes]
 
     def __repr__(self) -> str:
         """The outcome, as the command prints it. It never shows the token."""
-        head = f"{self.resource['kind']} {self.resource['name']}: {self.outcome}"
+        outcome = f"would be {self.outcome}" if self.is_dry_run and self.outcome != "unchanged" else self.outcome
+        head = f"{self.resource['kind']} {self.resource['name']}: {outcome}"
         # The diff of a new resource only repeats its spec.
         diff = [] if self.outcome == "created" else self.diff
         return "\n  ".join([head, *diff, *self.changes])

@@ -95,6 +95,9 @@ def test_each_administrative_call_has_a_method():
         ("`embergrid get map`, `embergrid get map m`", '`grid.resources("map")`, `grid.get("map", "m")`'),
         ("give it up with `--force` (in the APIs, `force`)", "give it up with `force=True`"),
         ("give `--label-delay 7d`, over HTTP, in Rust and in Python `label_delay`", 'give `label_delay="7d"`'),
+        ("declare it with `nullable = true`", "declare it with `nullable=True`"),
+        ('say `outputs = { eta = "prediction" }`', 'say `outputs={"eta": "prediction"}`'),
+        ("`kind = other` and `amount = 5` are SQL", "`kind = other` and `amount = 5` are SQL"),
         ("no column `sql`, `it's`, `-1` or `--x`", "no column `sql`, `it's`, `-1` or `--x`"),
     ],
 )

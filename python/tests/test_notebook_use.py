@@ -101,3 +101,21 @@ def test_progress_is_shown_only_on_a_terminal(payments, frame, monkeypatch, caps
     assert f"\rwriting to `{payments.name}`: 200 of 200 rows, " in shown
     assert re.search(rf"\rupdate of `{payments.name}`: job \d+, 200 of 200 rows, ", shown)
     assert shown.endswith(" \rend\r\n"), "the last line is erased"
+
+
+def test_the_rows_of_one_map_are_a_sample_for_another(grid, name):
+    row = {"id": 1, "card": "c", "time": pd.Timestamp.now("UTC")}
+    rows = grid.create_map(name, key="id", sample=[row], rolling=Rolling("card", time="time"))
+    rows.put_all([row])
+    assert list(rows.head()) == ["id", "card", "time"]
+
+    copy = embergrid.MapSpec(f"{name}-copy", key="id", sample=rows.query().to_pandas())
+    assert [column.name for column in copy.columns] == ["card", "time"]
+    assert repr(grid.apply(copy, dry_run=True)[0]).startswith(f"map {name}-copy: would be created")
+
+
+def test_apply_takes_specs_and_paths_together(grid, name, tmp_path, monkeypatch):
+    monkeypatch.setenv("HOME", str(tmp_path))
+    (tmp_path / "cache.toml").write_text(f"[map.{name}-a]\nkind = 'plain'")
+    applied = grid.apply(["~/cache.toml", embergrid.MapSpec(f"{name}-b", kind="plain")])
+    assert [each.outcome for each in applied] == ["created", "created"]

@@ -125,6 +125,9 @@ def test_a_backtest_of_a_regressor_equals_scikit_learn(create, models, rows, nam
     assert_regression(quality, models["eta"][:2], known)
     assert (quality.unlabelled, quality.score, quality.positives) == (44, "eta", None)
 
+    with pytest.raises(InvalidError, match="no label to judge the models by"):
+        _ = binding.backtest("eta@2").metrics
+
     groups = known.courier.map(lambda courier: xxh3_64_intdigest(courier.encode()) % 20)
     old, new = (pd.Series(model.predict(known[FEATURES]), known.index) for model in models["eta"][:2])
     for metric_name, metric in REGRESSION.items():

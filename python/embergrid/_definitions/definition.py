@@ -13,6 +13,7 @@ import difflib
 from collections.abc import Mapping, Sequence
 from dataclasses import MISSING, Field
 from datetime import timedelta
+from enum import Enum
 from functools import cache
 from numbers import Integral, Real
 from types import NoneType
@@ -152,6 +153,8 @@ def _convert(value: Any, hint: Any, place: str) -> Any:
     """Checks a value against a type hint, and returns the form in which it is stored. `place` names it in errors."""
     if isinstance(value, np.generic) and value.dtype.kind in "biufU":
         value = value.item()
+    if isinstance(value, Enum):
+        value = value.value
 
     for choice in _choices(hint):
         origin = get_origin(choice)

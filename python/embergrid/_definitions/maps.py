@@ -253,6 +253,10 @@ class MapSpec(Spec):
     unstored: InitVar[str | Sequence[str]] = ()
 
     def __post_init__(self, sample: Any, labels: str | Sequence[str], unstored: str | Sequence[str]) -> None:
+        if isinstance(self.key, list | tuple):
+            hint = "a key is one column: add one that is unique, such as a running number or the joined values"
+            raise InvalidError(f"MapSpec.key is {self.key!r}", hint)
+
         super().__post_init__()
         rows = None if sample is None else wrap(sample)
         label_names = [labels] if isinstance(labels, str) else list(labels)
@@ -283,7 +287,8 @@ class MapSpec(Spec):
         if self.rolling:
             required |= {self.rolling.entity, self.rolling.time}
 
-        names = [name for name in sample.data_names if name not in known]
+        # The sample may be the result of a query, which has the grid's own columns.
+        names = [name for name in sample.names if name not in known and not name.startswith("__")]
         return [Column(name, infer_type(sample, name), nullable=name not in required) for name in names]
 
 

@@ -23,7 +23,8 @@ class Logged(NamedTuple):
 def load(uri: str) -> Logged:
     """Loads the library's own object: MLflow's generic `predict` gives a classifier's class, not its probabilities."""
     if not (urlsplit(uri).scheme or Path(uri, "MLmodel").is_file()):
-        raise ExportError(f"`{uri}` is neither a URI nor a directory of MLflow", "`embergrid init` takes model files")
+        hint = "load a model file with its library first; `grid.export` and `grid.apply` copy models between clusters"
+        raise ExportError(f"`{uri}` is neither a URI nor a directory of MLflow", hint)
     source = _without_credentials(uri)
     try:
         import mlflow
