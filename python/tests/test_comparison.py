@@ -163,8 +163,7 @@ def test_undefined_figures_are_null_with_the_reason(tested):
     assert "every label is false" in one_class.warnings[-1]
     few = tested.backtest(spec("tested", "new - 2"), label="fraud", where="id < 15")
     assert few.quality.metrics.candidate.dropna().index.tolist() == ["roc_auc", "average_precision", "recall"]
-    assert few.quality.metrics.low.isna().all()
-    assert all(reason in str(few.warnings) for reason in ("no precision", "no Brier score", "too few entities"))
+    assert all(reason in str(few.warnings) for reason in ("no precision", "no Brier score"))
 
 
 def test_a_score_that_equals_the_threshold_is_positive(tested):

@@ -39,7 +39,7 @@ def test_the_backtest_compares_the_rows_that_no_model_was_trained_on(notebook):
     for side, name in ("baseline", "simple"), ("candidate", "better"):
         predicted = notebook[name].predict(recent[notebook[name].feature_name_])
         assert mae[side] == pytest.approx(mean_absolute_error(recent["minutes"], predicted), rel=1e-5)
-    assert mae["high"] < 0
+    assert mae["low"] < mae["difference"] < mae["high"] < 0
 
 
 def test_new_orders_get_the_better_estimate_and_the_rule(notebook):

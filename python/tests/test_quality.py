@@ -138,6 +138,12 @@ def test_a_backtest_of_a_regressor_equals_scikit_learn(create, models, rows, nam
         expected = stats.t.interval(0.95, 19, whole, np.sqrt(19 * np.var(replicates)))
         assert [*quality.metrics.loc[metric_name, ["low", "high"]]] == pytest.approx(expected, **TOLERANCE)
 
+    # Six entities fill only some of the groups, and one gives no interval.
+    six = binding.backtest("eta@2", label="minutes", where="id >= 2 AND id < 9").metrics
+    assert (six["low"] < six["difference"]).all() and (six["difference"] < six["high"]).all()
+    one = binding.backtest("eta@2", label="minutes", where="courier = 'c-2'")
+    assert one.metrics["low"].isna().all() and "too few entities" in str(one.warnings)
+
     arguments = ["--addr", address, "binding", "backtest", name, "--model", "eta@2", "--label", "minutes"]
     printed = subprocess.check_output([os.environ["EMBERGRID_BINARY"], *arguments], text=True)
     [line] = [line.split() for line in printed.splitlines() if line.startswith("rmse")]

@@ -37,8 +37,8 @@ pub(super) fn metrics(points: &mut [Point], threshold: f64) -> Vec<QualityMetric
         // difference.
         let subtract = |(before, after): (&Figures, &Figures)| Some(after[index]? - before[index]?);
         let difference = subtract((&baseline.all, &candidate.all));
-        let replicates: Vec<f64> =
-            baseline.replicates.iter().zip(&candidate.replicates).filter_map(subtract).collect();
+        let replicates: Option<Vec<f64>> =
+            baseline.replicates.iter().zip(&candidate.replicates).map(subtract).collect();
 
         let mut metric = QualityMetric {
             metric: name.to_owned(),
@@ -49,7 +49,7 @@ pub(super) fn metrics(points: &mut [Point], threshold: f64) -> Vec<QualityMetric
             high: None,
         };
         if let Some(difference) = difference
-            && let Some(margin) = jackknife::margin_95(&replicates)
+            && let Some(margin) = replicates.as_deref().and_then(jackknife::margin_95)
         {
             metric.low = Some(difference - margin);
             metric.high = Some(difference + margin);

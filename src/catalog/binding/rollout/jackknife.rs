@@ -10,8 +10,28 @@ use embergrid_types::placement_hash;
 /// The number of groups.
 pub const GROUPS: u8 = 20;
 
-/// The 97.5 % quantile of Student's t distribution with `GROUPS - 1` degrees of freedom.
-const T_95: f64 = 2.093_024_054_408_31;
+/// The 97.5 % quantiles of Student's t distribution with 1, 2, .. degrees of freedom.
+const T_95: [f64; GROUPS as usize - 1] = [
+    12.706_204_736,
+    4.302_652_730,
+    3.182_446_305,
+    2.776_445_105,
+    2.570_581_836,
+    2.446_911_851,
+    2.364_624_252,
+    2.306_004_135,
+    2.262_157_163,
+    2.228_138_852,
+    2.200_985_160,
+    2.178_812_830,
+    2.160_368_656,
+    2.144_786_688,
+    2.131_449_546,
+    2.119_905_299,
+    2.109_815_578,
+    2.100_922_040,
+    2.093_024_054,
+];
 /// The 99.95 % quantiles of Student's t distribution with 1, 2, .. degrees of freedom.
 const T_99_9: [f64; GROUPS as usize - 1] = [
     636.619, 31.599, 12.924, 8.610, 6.869, 5.959, 5.408, 5.041, 4.781, 4.587, 4.437, 4.318, 4.221, 4.140,
@@ -24,17 +44,20 @@ pub fn group_of(key: &[u8]) -> u8 {
     (placement_hash(key) % u64::from(GROUPS)) as u8
 }
 
-/// Half the width of the 95 % interval that reports show, or `None` unless every group has a replicate.
+/// Half the width of the 95 % interval that reports show, or `None` with fewer than two replicates.
 pub fn margin_95(replicates: &[f64]) -> Option<f64> {
-    (replicates.len() == usize::from(GROUPS)).then(|| T_95 * standard_error(replicates))
+    margin(replicates, &T_95)
 }
 
 /// Half the width of the 99.9 % interval that guards use, or `None` with fewer than two replicates.
-///
-/// A map with a few dozen entities may never fill all groups, and its guards must still be able to stop a bad
-/// candidate. So this takes the groups that have rows, and is wider if they are few.
 pub(super) fn margin_99_9(replicates: &[f64]) -> Option<f64> {
-    let quantile = T_99_9.get(replicates.len().checked_sub(2)?)?;
+    margin(replicates, &T_99_9)
+}
+
+/// A map with a few dozen entities may never fill all groups. So there is a replicate for each group that has
+/// rows, and the interval is wider if they are few.
+fn margin(replicates: &[f64], quantiles: &[f64]) -> Option<f64> {
+    let quantile = quantiles.get(replicates.len().checked_sub(2)?)?;
     Some(quantile * standard_error(replicates))
 }
 
