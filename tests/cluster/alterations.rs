@@ -173,6 +173,7 @@ async fn a_redefined_feature_is_computed_again_and_the_rest_stays() {
     let map = client.map("payments").await.unwrap();
     let changes = apply(&client, &payments("max"), &[], false).await.unwrap();
     assert!(changes.starts_with("redefined `spent`, `twice`: the map is empty"), "{changes}");
+    assert!(!changes.contains("backfill"), "{changes}");
     for id in 1..=3 {
         map.set(id, &payment(10 * id)).await.unwrap();
     }
@@ -181,8 +182,12 @@ async fn a_redefined_feature_is_computed_again_and_the_rest_stays() {
     assert!(error.class == Class::Conflict && error.to_string().contains("--force"), "{error}");
     let dry_run = Apply { dry_run: true, force: true, ..Apply::document("grid.toml", payments("sum")) };
     let changes = client.call(dry_run).await.unwrap().applied[0].changes.join("\n");
-    for part in ["redefined `spent`, `twice`", "the rules of `policy` read `spent`", "rewrites 3 stored rows"]
-    {
+    for part in [
+        "redefined `spent`, `twice`",
+        "the rules of `policy` read `spent`",
+        "`policy` reads `spent`, which new rows lack",
+        "rewrites 3 stored rows",
+    ] {
         assert!(changes.contains(part), "{changes}");
     }
 

@@ -197,6 +197,7 @@ impl Service {
         self.warn_of_slow_models(&after, &mut report);
         set.expected = Some(set.resource_versions(&before)?);
         self.prepare_jobs(caller, &mut set, &before, &after).await?;
+        stored_rows::warn_of_readers(&set, &before, &after, &mut report)?;
         if dry_run {
             stored_rows::describe_costs(&set, &before, &after, &mut report);
             warn_of_approval(&before, &after, &mut report);
@@ -346,7 +347,6 @@ async fn preview(
             warn_of_alias_evictions(&before, &after, &mut report);
             warn_of_mixed_vectors(&before, &after, &mut report);
         }
-        stored_rows::warn_of_skew(&before, &after, &mut report)?;
 
         for applied in report.iter_mut().filter(|applied| applied.resource.kind == BindingSpec::KIND) {
             let binding = after.binding(&applied.resource.name)?;

@@ -5,9 +5,10 @@
 //! columns a *compaction*, which frees their memory. A change may also convert a state map, whose rows every
 //! write replaces, into an event map, whose rows the first write fixes, or the reverse.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use embergrid_api::resource::{Applied, Spec, map::MapSpec};
+use embergrid_base::row::Schema;
 use embergrid_catalog::{Action, Catalog, ChangeSet, JobTask};
 use embergrid_core::partition::MapView;
 use embergrid_types::{Error, Result, counted};
@@ -104,45 +105,71 @@ pub(super) fn describe_costs(set: &ChangeSet, before: &Catalog, after: &Catalog,
     }
 }
 
-/// Warns of each binding that goes on reading a column which is redefined.
-pub(super) fn warn_of_skew(before: &Catalog, after: &Catalog, report: &mut [Applied]) -> Result<()> {
+/// Warns of each binding that reads a column whose values the set changes: a redefined one, or one that is null
+/// until its backfill is done. The set must have its row counts.
+pub(super) fn warn_of_readers(
+    set: &ChangeSet,
+    before: &Catalog,
+    after: &Catalog,
+    report: &mut [Applied],
+) -> Result<()> {
     for applied in report.iter_mut().filter(|applied| applied.resource.kind == MapSpec::KIND) {
         let map = after.map(&applied.resource.name)?;
         let (Some(old), Some(schema)) = (before.map_by_id(map.id), map.schema()) else { continue };
-        let dropped = map.dropped_since(old);
-        if dropped.is_empty() {
+
+        let redefined = map.dropped_since(old);
+        let has_rows = set.row_counts.get(&map.name).is_some_and(|rows| *rows > 0);
+        let added = if has_rows { map.features_added(Some(old)) } else { Vec::new() };
+        let unfilled: Vec<&str> = added.iter().map(String::as_str).collect();
+        if redefined.is_empty() && unfilled.is_empty() {
             continue;
         }
 
         let view = MapView::compile(after, map)?;
-        let redefined = |columns: &mut dyn Iterator<Item = usize>| {
-            let names = columns.map(|column| schema.columns()[column].name.as_str());
-            let names: BTreeSet<&str> = names.filter(|name| dropped.contains(name)).collect();
-            Vec::from_iter(names).join("`, `")
-        };
-
+        let mut inputs = BTreeMap::<&str, BTreeSet<usize>>::new();
         for binding in &view.bindings {
-            let names = redefined(&mut binding.input_columns());
-            if !names.is_empty() {
+            let name = &*binding.name;
+            inputs.entry(name).or_default().extend(binding.input_columns());
+
+            // A model that comes with the new definition is taken to be trained on it.
+            let is_same_model =
+                before.binding(name).ok().map(|old| old.model()) == Some(after.binding(name)?.model());
+            if is_same_model && let Some(names) = among(schema, binding.input_columns(), &redefined) {
                 applied.changes.push(format!(
-                    "warning: the model of `{}` reads `{names}`, and was trained on the old definition. Its scores \
-                     are skewed (training-serving skew) until you retrain it on the new values, and new rows may \
-                     have null there until the backfill is done. To avoid both, add the new definition under \
-                     another name, and roll out a model that reads it",
-                    binding.name
+                    "warning: the model of `{name}` reads {names}, and was trained on the old definition. Its scores \
+                     are skewed (training-serving skew) until you retrain it on the new values. To avoid that, add \
+                     the new definition under another name, and roll out a model that reads it"
                 ));
             }
         }
         for decider in &view.deciders {
-            let names = redefined(&mut decider.inputs.iter().copied());
-            if !names.is_empty() {
+            let name = &*decider.name;
+            inputs.entry(name).or_default().extend(&decider.inputs);
+
+            if let Some(names) = among(schema, decider.inputs.iter().copied(), &redefined) {
                 applied.changes.push(format!(
-                    "warning: the rules of `{}` read `{names}`: check their thresholds against the new definition. \
-                     Until the backfill is done, new rows may get the `fallback`",
-                    decider.name
+                    "warning: the rules of `{name}` read {names}: check their thresholds against the new definition"
+                ));
+            }
+        }
+
+        for (name, columns) in inputs {
+            if let Some(names) = among(schema, columns.into_iter(), &unfilled) {
+                applied.changes.push(format!(
+                    "warning: `{name}` reads {names}, which new rows lack until the backfill is done. Meanwhile a \
+                     model gets a null, rules give their `fallback`, and those decisions stay. To avoid that, apply \
+                     a new feature first, and what reads it after `embergrid job backfill {}` has ended",
+                    map.name
                 ));
             }
         }
     }
     Ok(())
+}
+
+/// Lists those of the `columns` that have one of these `names`. `None` if there are none.
+fn among(schema: &Schema, columns: impl Iterator<Item = usize>, names: &[&str]) -> Option<String> {
+    let found = columns.map(|column| schema.columns()[column].name.as_str());
+    let found: BTreeSet<&str> = found.filter(|name| names.contains(name)).collect();
+    if found.is_empty() { None } else { Some(format!("`{}`", Vec::from_iter(found).join("`, `"))) }
 }
