@@ -53,6 +53,7 @@ pub(crate) struct Consent<'a> {
 /// Creates the map of a file, or alters the existing map of that name.
 pub(crate) fn apply(catalog: &mut Catalog, mut file: MapFile, consent: Consent<'_>) -> Result<()> {
     keep_affinity(catalog, &mut file)?;
+    keep_wider_scores(catalog, &mut file, consent.dropped)?;
 
     // Add the derived columns to the file's schema: for rolling features, for events, and for enrichment.
     if let (Some(schema), Some(rolling)) = (&mut file.schema, &file.rolling) {
@@ -111,6 +112,24 @@ fn keep_affinity(catalog: &Catalog, file: &mut MapFile) -> Result<()> {
             error.hint("it is the entity of the map's [rolling], which the file leaves out")
         })?;
     }
+    Ok(())
+}
+
+/// A score keeps its type if the file has a narrower one, unless it is `dropped`. The type in an export follows from
+/// the library of the model that first wrote the column, and a wider column takes every model.
+fn keep_wider_scores(catalog: &Catalog, file: &mut MapFile, dropped: &[String]) -> Result<()> {
+    let Ok(map) = catalog.map(&file.map) else { return Ok(()) };
+    let (Some(present), Some(requested)) = (map.schema(), &mut file.schema) else { return Ok(()) };
+
+    let mut columns = requested.columns().to_vec();
+    for score in columns.iter_mut().filter(|column| column.is_score && !dropped.contains(&column.name)) {
+        if let Some(stored) = present.named(&score.name)
+            && score.lost_by(stored).is_none()
+        {
+            score.kind = stored.kind;
+        }
+    }
+    *requested = Schema::new(requested.id(), columns)?;
     Ok(())
 }
 

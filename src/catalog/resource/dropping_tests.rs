@@ -117,3 +117,19 @@ fn a_feature_is_not_retired_while_another_definition_names_it() {
     let error = apply(&mut catalog, &shops.replace("computed =", "# computed =")).unwrap_err();
     assert!(error.message.contains("a lookup of another map: it reads the column `c`"), "{error}");
 }
+
+#[test]
+fn a_score_stays_wider_than_a_file_declares_it() {
+    let with_score = |kind: &str| {
+        PAYMENTS.replace(
+            "[map.pay.rolling]",
+            &format!("scores = [{{ name = 'eta', type = '{kind}' }}]\n[map.pay.rolling]"),
+        )
+    };
+    let mut catalog = founded();
+    apply(&mut catalog, &with_score("f64")).unwrap();
+
+    let before = catalog.clone();
+    apply(&mut catalog, &with_score("f32")).unwrap();
+    assert_eq!(catalog, before);
+}
