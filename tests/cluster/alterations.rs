@@ -178,6 +178,12 @@ async fn a_redefined_feature_is_computed_again_and_the_rest_stays() {
         map.set(id, &payment(10 * id)).await.unwrap();
     }
 
+    let logins = "[map.logins]
+        key = { name = 'id', type = 'i64' }
+        columns = [{ name = 'card', type = 'i64' }]
+        context.lookups = [{ name = 'paid', map = 'cards', key = 'card', columns = ['spent'] }]";
+    apply(&client, logins, &[], false).await.unwrap();
+
     let error = apply(&client, &payments("sum"), &[], false).await.unwrap_err();
     assert!(error.class == Class::Conflict && error.to_string().contains("--force"), "{error}");
     let dry_run = Apply { dry_run: true, force: true, ..Apply::document("grid.toml", payments("sum")) };
@@ -186,6 +192,7 @@ async fn a_redefined_feature_is_computed_again_and_the_rest_stays() {
         "redefined `spent`, `twice`",
         "the rules of `policy` read `spent`",
         "`policy` reads `spent`, which new rows lack",
+        "a lookup of another map copies `spent`",
         "rewrites 3 stored rows",
     ] {
         assert!(changes.contains(part), "{changes}");

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use embergrid_api::resource::{Applied, Spec, map::MapSpec};
 use embergrid_base::row::Schema;
-use embergrid_catalog::{Action, Catalog, ChangeSet, JobTask};
+use embergrid_catalog::{Action, Catalog, ChangeSet, JobTask, Map};
 use embergrid_core::partition::MapView;
 use embergrid_types::{Error, Result, counted};
 
@@ -153,6 +153,15 @@ pub(super) fn warn_of_readers(
             }
         }
 
+        // The other maps are not named, because the user may have no grant for them.
+        let copied = looked_up(after, map).filter_map(|name| schema.column(name));
+        if let Some(names) = among(schema, copied, &redefined) {
+            applied.changes.push(format!(
+                "warning: a lookup of another map copies {names}. A model there was trained on the old \
+                 definition (training-serving skew), and rules there may need other thresholds"
+            ));
+        }
+
         for (name, columns) in inputs {
             if let Some(names) = among(schema, columns.into_iter(), &unfilled) {
                 applied.changes.push(format!(
@@ -165,6 +174,14 @@ pub(super) fn warn_of_readers(
         }
     }
     Ok(())
+}
+
+/// The names of the columns that lookups copy from a map, or from its latest map.
+fn looked_up<'a>(catalog: &'a Catalog, map: &'a Map) -> impl Iterator<Item = &'a String> {
+    let is_source =
+        |name: &String| *name == map.name || map.latest().is_some_and(|latest| latest.map == *name);
+    let lookups = catalog.maps().flat_map(|other| other.enrichment.lookups());
+    lookups.filter(move |lookup| is_source(&lookup.map)).flat_map(|lookup| &lookup.columns)
 }
 
 /// Lists those of the `columns` that have one of these `names`. `None` if there are none.
