@@ -9,7 +9,7 @@ use std::{
 };
 
 use embergrid_base::row::Kind;
-use embergrid_types::{Error, Result, TimeUnit, Timestamp};
+use embergrid_types::{Error, Result, TimeUnit, Timestamp, local_time};
 use encoding_rs::Encoding;
 use encoding_rs_io::{DecodeReaderBytes, DecodeReaderBytesBuilder};
 use jiff::{
@@ -130,16 +130,17 @@ impl Cells {
         }
 
         Ok(match &self.zone {
-            Some(zone) if kind == Kind::Timestamp => {
-                civil(cell).map(|time| zoned(time, zone)).transpose()?.map_or(Cow::Borrowed(cell), Cow::Owned)
-            }
+            Some(zone) if kind == Kind::Timestamp => local_time(cell)
+                .map(|time| zoned(time, zone))
+                .transpose()?
+                .map_or(Cow::Borrowed(cell), Cow::Owned),
             _ => Cow::Borrowed(cell),
         })
     }
 
     /// Whether the cell is a time with an offset, or one in the dialect's time zone.
     pub fn is_time(&self, cell: &str) -> bool {
-        Timestamp::from_rfc3339(cell).is_some() || (self.zone.is_some() && civil(cell).is_some())
+        Timestamp::from_rfc3339(cell).is_some() || (self.zone.is_some() && local_time(cell).is_some())
     }
 
     /// Adds a hint about the option that would make a rejected cell valid.
@@ -150,8 +151,8 @@ impl Cells {
             error.hint("if the comma is a decimal separator: `--decimal ,`")
         } else if WORDS.contains(&cell) && !self.is_null(cell) {
             error.hint(format!("if `{cell}` stands for a missing value: `--null {cell}`"))
-        } else if self.zone.is_none() && civil(cell).is_some() {
-            error.hint("the time has no zone: give one, such as `--timezone Europe/Paris`")
+        } else if self.zone.is_none() && local_time(cell).is_some() {
+            error.hint("name the zone of the file's times, as in `--timezone Europe/Paris`")
         } else {
             error
         }
@@ -166,15 +167,6 @@ impl Cells {
             .filter_map(|word| cell.trim().strip_prefix(word))
             .any(|rest| rest.is_empty() || is_zeros(rest))
     }
-}
-
-/// Parses a date or time without an offset; `None` for anything else.
-pub fn civil(cell: &str) -> Option<DateTime> {
-    let cell = cell.trim();
-    // The parser would also accept times with an offset, and numbers such as 20240301. The first 11 bytes are
-    // the date and its separator, whose hyphens are not the sign of an offset.
-    let has_offset = cell.get(11..).is_some_and(|time| time.contains(['Z', 'z', '+', '-']));
-    if has_offset || cell.get(4..5) != Some("-") { None } else { cell.parse().ok() }
 }
 
 /// The time in RFC 3339. Fails in the hour that is skipped or repeated when clocks change.

@@ -26,7 +26,7 @@ use std::{
     sync::Arc,
 };
 
-pub use dialect::{Cells, Dialect, WORDS, civil};
+pub use dialect::{Cells, Dialect, WORDS};
 use embergrid_base::{
     load::Fault,
     row::{Builder, Schema, Writer},

@@ -55,6 +55,6 @@ pub use removal::RemovalCause;
 pub use resume::ResumeToken;
 pub use sort::{cold_sort_by, cold_sort_by_key, sorted_indices};
 pub use text::{escape, from_hex, is_deceptive, shown_name, to_hex, visible};
-pub use time::{Now, Timestamp, rough_duration};
+pub use time::{Now, Timestamp, local_time, rough_duration};
 pub use time_unit::{TimeUnit, WrongUnit};
 pub use transcode::toml_string;

@@ -81,11 +81,6 @@ impl Timestamp {
         Some(Timestamp(utc.as_secs() * 1_000 + i64::from(utc.subsec_nanos().div_euclid(1_000_000))))
     }
 
-    /// Whether the text is a date, or a date with a time of day, that has no offset from UTC.
-    pub fn lacks_zone(text: &str) -> bool {
-        Pieces::parse(text).is_ok_and(|pieces| pieces.to_numeric_offset().is_none())
-    }
-
     /// Reads RFC 3339, or a date alone as its midnight in UTC.
     ///
     /// # Errors
@@ -112,6 +107,16 @@ impl fmt::Display for Timestamp {
             Err(_) => self.0.fmt(f),
         }
     }
+}
+
+/// Parses a date, or a date with a time of day, that has no offset from UTC. Returns `None` for anything else.
+pub fn local_time(text: &str) -> Option<DateTime> {
+    let text = text.trim();
+
+    // The parser would also accept times with an offset, and numbers such as 20240301. The first 11 bytes are
+    // the date and its separator, whose hyphens are not the sign of an offset.
+    let has_offset = text.get(11..).is_some_and(|time| time.contains(['Z', 'z', '+', '-']));
+    if has_offset || text.get(4..5) != Some("-") { None } else { text.parse().ok() }
 }
 
 /// Milliseconds in the largest unit that fits, for messages: `2.5 h`.

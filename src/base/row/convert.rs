@@ -6,7 +6,7 @@
 
 use std::fmt;
 
-use embergrid_types::{Error, Result, TimeUnit, Timestamp, WrongUnit};
+use embergrid_types::{Error, Result, TimeUnit, Timestamp, WrongUnit, local_time};
 
 use super::{Column, Kind, Scalar, is_integer, rounding, rounds_integer};
 
@@ -47,7 +47,7 @@ fn misfit(column: &Column, value: impl fmt::Display, why: Misfit) -> Error {
         (_, Misfit::NoZone) => {
             error.hint("add `Z` for UTC, or an offset such as `+01:00`, as in 2026-01-31T12:00:00Z")
         }
-        (Kind::Timestamp, Misfit::Type | Misfit::Fraction) => {
+        (Kind::Timestamp, Misfit::Type | Misfit::Fraction | Misfit::TimeFormat) => {
             error.hint("timestamps are RFC 3339 text or epoch milliseconds")
         }
         _ => error,
@@ -125,6 +125,8 @@ enum Misfit {
     Range,
     /// A date or a local time, which is another instant in each time zone.
     NoZone,
+    /// A text that is no time in a format that a column takes.
+    TimeFormat,
 }
 
 impl fmt::Display for Misfit {
@@ -139,6 +141,7 @@ impl fmt::Display for Misfit {
             Misfit::Unit(wrong) => return write!(f, "{wrong}"),
             Misfit::Range => "is out of range, which is the years 1 to 9999",
             Misfit::NoZone => "has no time zone",
+            Misfit::TimeFormat => "is not a time in RFC 3339",
         })
     }
 }
@@ -183,8 +186,8 @@ fn timestamp(value: Scalar<'_>, unit: Option<TimeUnit>) -> std::result::Result<T
         (Scalar::Str(text), _) => match Timestamp::from_rfc3339(text) {
             Some(at) if at > Timestamp::LATEST => Err(Misfit::Range),
             Some(at) => Ok(at),
-            None if Timestamp::lacks_zone(text) => Err(Misfit::NoZone),
-            None => Err(Misfit::Type),
+            None if local_time(text).is_some() => Err(Misfit::NoZone),
+            None => Err(Misfit::TimeFormat),
         },
         _ => Err(Misfit::Type),
     }

@@ -183,7 +183,7 @@ mod tests {
             ("double", "1,5", "the column `double` is f64, not \"1,5\""),
             ("double", "1e400", "the column `double` is f64, not \"1e400\""),
             ("name", "", "the column `name` is missing"),
-            ("at", "May", "the column `at` is timestamp: \"May\" is of another type"),
+            ("at", "May", "the column `at` is timestamp: \"May\" is not a time in RFC 3339"),
             ("embedding", "1;2;3", "the column `embedding` is vector<f32,3>, not \"1;2;3\""),
             ("score", "0.5", "the column `score` is a score, which clients cannot write"),
         ] {

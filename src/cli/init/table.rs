@@ -8,8 +8,8 @@ use std::{collections::HashSet, fs::File, ops::Range, path::Path};
 
 use embergrid_base::row::{Column, Kind, Observed, Schema, schema_file::check_column, special_float};
 use embergrid_catalog::ElementKind;
-use embergrid_row_files::{Cells, Dialect, Records, VERSION, civil, unreadable};
-use embergrid_types::{Error, KeyKind, Result, TimeUnit, Timestamp, nearest};
+use embergrid_row_files::{Cells, Dialect, Records, VERSION, unreadable};
+use embergrid_types::{Error, KeyKind, Result, TimeUnit, Timestamp, local_time, nearest};
 use serde_json::Value;
 
 use super::survey;
@@ -361,7 +361,7 @@ impl ColumnStats {
 
     /// Whether it stays text because its times have no time zone.
     pub(super) fn lacks_zone(&self) -> bool {
-        self.kind() != Kind::Timestamp && self.first_text.as_deref().and_then(civil).is_some()
+        self.kind() != Kind::Timestamp && self.first_text.as_deref().and_then(local_time).is_some()
     }
 
     /// Whether no two rows have the same value; false unless the column is a key candidate.

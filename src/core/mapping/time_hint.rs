@@ -32,21 +32,17 @@ static SPELLINGS: LazyLock<Vec<RecordExpr>> = LazyLock::new(|| {
 /// timestamp column. `extractor` is the text of the path or the expression that gave the value, and takes the
 /// place of `FIELD`.
 #[cold]
-pub(super) fn with_time_hint(mut error: Error, column: &Column, extractor: &str, field: &Field<'_>) -> Error {
+pub(super) fn with_time_hint(error: Error, column: &Column, extractor: &str, field: &Field<'_>) -> Error {
     if column.kind != Kind::Timestamp {
         return error;
     }
     let Some(value) = field.as_scalar() else { return error };
 
     let guess = match value {
-        Scalar::Str(text) => {
-            // A string is the right type for a time, so the generic message would mislead.
-            error.message = error.message.replace("is of another type", "is not RFC 3339 with a zone").into();
-            match text.trim().parse::<f64>() {
-                Ok(number) => Some(for_number(number)),
-                Err(_) => for_text(text),
-            }
-        }
+        Scalar::Str(text) => match text.trim().parse::<f64>() {
+            Ok(number) => Some(for_number(number)),
+            Err(_) => for_text(text),
+        },
         _ if value.kind().is_some_and(|kind| kind.is_numeric()) => value.as_f64().map(for_number),
         _ => return error,
     };
