@@ -1,6 +1,7 @@
 """Lazy queries, whose rows are dicts or an Arrow stream."""
 
 import contextlib
+import re
 from collections.abc import AsyncIterator, Iterator, Mapping
 from typing import Any
 
@@ -20,6 +21,8 @@ from .errors import ConflictError, InvalidError
 #: The map and the key of a row, by the prefix of the parameters that its columns become.
 type Lookups = Mapping[str, tuple[str, FullKey]] | None
 
+#: The first word of a statement, after any comments.
+VERB = re.compile(r"(?:\s|--[^\n]*|/\*.*?\*/)*+(\w*)", re.DOTALL)
 #: The remedy for each statement that would change something.
 WRITES = {
     ("INSERT", "UPDATE", "MERGE"): "write rows with a map's `put`, `put_all` or `execute_where`",
@@ -34,7 +37,8 @@ def to_statement(
 ) -> _native.Statement:
     """Converts the arguments of `Grid.sql`."""
     # A query is sent only when its rows are read. Nobody reads those of `CREATE TABLE`, which would seem to succeed.
-    verb = "".join(text.split(maxsplit=1)[:1]).upper()
+    start = VERB.match(text)
+    verb = start[1].upper() if start else ""
     for verbs, remedy in WRITES.items():
         if verb in verbs:
             raise InvalidError(f"SQL only reads, so there is no {verb}", remedy)

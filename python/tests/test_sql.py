@@ -44,7 +44,9 @@ def test_a_read_is_one_request(grid, name, monkeypatch):
         assert len(query.to_list()) == len(list(query)) == len(query.to_pandas()["id"]) == count
 
 
-@pytest.mark.parametrize("statement", ["CREATE TABLE t (id bigint)", " drop table t", "INSERT INTO t VALUES (1)"])
+@pytest.mark.parametrize(
+    "statement", ["CREATE TABLE t (id bigint)", " drop table t", "-- a\n/* b */ INSERT INTO t VALUES (1)"]
+)
 def test_a_statement_that_writes_fails_although_its_rows_are_not_read(grid, statement):
     with pytest.raises(embergrid.InvalidError, match="SQL only reads"):
         grid.sql(statement)

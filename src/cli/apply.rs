@@ -104,9 +104,7 @@ fn files_at(path: &Path, output: Output) -> embergrid_types::Result<Vec<PathBuf>
             .note(format_args!("skipped the subdirectory `{}`: it needs its own `-f`", directory.display()));
     }
 
-    for file in
-        entries.iter().filter(|entry| entry.extension().is_some_and(|end| end == "yaml" || end == "yml"))
-    {
+    for file in entries.iter().filter(|entry| is_yaml(entry)) {
         output.note(format_args!("skipped `{}`: resource files are TOML or JSON, not YAML", file.display()));
     }
 
@@ -128,6 +126,12 @@ fn is_hidden(path: &Path) -> bool {
 fn is_document(path: &Path) -> bool {
     path.extension().is_some_and(|extension| {
         extension.eq_ignore_ascii_case("toml") || extension.eq_ignore_ascii_case("json")
+    })
+}
+
+fn is_yaml(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| {
+        extension.eq_ignore_ascii_case("yaml") || extension.eq_ignore_ascii_case("yml")
     })
 }
 

@@ -120,7 +120,7 @@ impl Stream {
             }
         };
 
-        simulation.await.map_err(|error| Error::internal(format!("the simulation failed: {error}")))??;
+        simulation.await.map_err(simulation_failed)??;
         Ok(phase)
     }
 
@@ -128,13 +128,21 @@ impl Stream {
     /// parallel, a batch keeps each card's payments in order, however much simulated time it spans.
     pub(super) async fn load(&self, count: u64) -> Result<()> {
         let schema = self.map.description().require_schema()?.clone();
-        let payments = Vec::from_iter((&mut *self.simulator.lock()).take(count as usize));
+        let simulator = Arc::clone(&self.simulator);
+        let simulation = tokio::task::spawn_blocking(move || {
+            Vec::from_iter((&mut *simulator.lock()).take(count as usize))
+        });
+        let payments = simulation.await.map_err(simulation_failed)?;
 
         let mut rows = Vec::new();
         for payment in payments {
             rows.push((payment.key()?, Bytes::from(payment.pack(&schema)?)));
         }
-        self.map.load_raw(rows, LoadOptions { mode: LoadMode::Live, ..Default::default() }).await?;
+
+        let live = LoadOptions { mode: LoadMode::Live, ..Default::default() };
+        for result in self.map.load_raw(rows, live).await?.results {
+            result?;
+        }
         Ok(())
     }
 
@@ -157,6 +165,10 @@ impl Stream {
         }
         Answer { key: payment.key, due: payment.due, answered: now(), put }
     }
+}
+
+fn simulation_failed(error: tokio::task::JoinError) -> Error {
+    Error::internal(format!("the simulation failed: {error}"))
 }
 
 /// Emits payments at their scheduled times. Needs its own thread, because the runtime's timer has a
