@@ -121,8 +121,8 @@ impl Client {
 
     /// Closes the client and all its clones.
     ///
-    /// It waits for the row operations in flight, and ends all subscriptions and sessions. New calls fail
-    /// with `invalid`. Dropping the last clone and its maps also ends the sessions, but does not wait.
+    /// The call waits for the row operations in flight, and ends all subscriptions and sessions. New calls
+    /// fail with `invalid`. Dropping the last clone and its maps also ends the sessions, but does not wait.
     pub async fn close(&self) {
         self.inner.is_closed.send_replace(true);
         for connection in &self.inner.connections {

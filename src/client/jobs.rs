@@ -62,8 +62,8 @@ impl Map {
     /// Starts a backfill that also recomputes the window features of all rows, in the order of their event
     /// times. This includes rows that were served live.
     ///
-    /// It does not change lookup columns, scores, or the window state that live writes use. It also keeps a
-    /// value whose window reaches back to an expired row.
+    /// The job does not change lookup columns, scores, or the window state that live writes use. It also
+    /// keeps a value whose window reaches back to an expired row.
     ///
     /// # Errors
     /// `invalid` if the map has no windows.

@@ -158,8 +158,8 @@ impl Client {
     /// Removes one version of a model, or with `None` the whole model. Every node frees its memory and its
     /// file. Returns a notice if the scores of stored rows can then no longer be explained.
     ///
-    /// It fails with `conflict` while a binding uses the model, or while an alias points to the version that
-    /// you remove.
+    /// The call fails with `conflict` while a binding uses the model, or while an alias points to the version
+    /// that you remove.
     pub async fn remove_model(&self, name: &str, version: Option<u32>) -> Result<Vec<String>> {
         let Some(version) = version else { return self.delete(ModelSpec::KIND, name).await };
         Ok(self.call(RemoveModel { model: name.to_owned(), version }).await?.leftovers)

@@ -99,7 +99,8 @@ impl Put {
 
     /// The value of a decision's outcome column or rule column.
     ///
-    /// It is `None` for a row that was loaded as history. The rule is also `None` without the grant `read`.
+    /// The value is `None` for a row that was loaded as history. The rule is also `None` without the grant
+    /// `read`.
     ///
     /// # Examples
     /// ```no_run

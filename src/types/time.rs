@@ -109,7 +109,8 @@ impl fmt::Display for Timestamp {
     }
 }
 
-/// Parses a date, or a date with a time of day, that has no offset from UTC. Returns `None` for anything else.
+/// Parses a date, or a date with a time of day, that has no offset from UTC. Returns `None` for anything
+/// else.
 pub fn local_time(text: &str) -> Option<DateTime> {
     let text = text.trim();
 

@@ -137,14 +137,14 @@ pub struct JobList {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum JobState {
-    /// It is running.
+    /// The job is running.
     #[default]
     Running,
-    /// It is paused.
+    /// The job is paused.
     Paused,
     /// All partitions are finished.
     Done,
-    /// It was cancelled. Scores that it has stored stay.
+    /// The job was cancelled. Scores that it has stored stay.
     Cancelled,
     /// Its binding or its map was changed or deleted, or it is a backfill or an update that has rejected
     /// every row, or it must not recompute. Scores that it has stored stay.

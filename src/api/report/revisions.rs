@@ -36,9 +36,9 @@ pub struct RevisionReport {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum RevisionState {
-    /// It serves the rows that no candidate serves.
+    /// The revision serves the rows that no candidate serves.
     Stable,
-    /// It is tried beside the stable one.
+    /// The revision is tried beside the stable one.
     Candidate,
     /// A rollback of the stable one returns to it.
     Previous,

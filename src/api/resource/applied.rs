@@ -28,11 +28,11 @@ pub struct Applied {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// It did not exist.
+    /// The resource did not exist.
     Created,
-    /// It existed, and was changed.
+    /// The resource existed, and was changed.
     Changed,
-    /// It existed as requested.
+    /// The resource existed as requested.
     Unchanged,
 }
 

@@ -130,15 +130,15 @@ pub enum ConnectorAction {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ConnectorState {
-    /// It is looking for its start position.
+    /// The connector is looking for its start position.
     Starting,
-    /// It is running.
+    /// The connector is running.
     Running,
-    /// It has hit an error and is retrying.
+    /// The connector has hit an error and is retrying.
     Retrying,
-    /// A user has paused it.
+    /// A user has paused the connector.
     Paused,
-    /// It has stopped until you run `connector resume` or `connector reset`.
+    /// The connector has stopped until you run `connector resume` or `connector reset`.
     Failed,
 }
 

@@ -66,8 +66,8 @@ impl Client {
     /// processors. [`apply_with_versions`](Self::apply_with_versions) makes another cluster equal. Maps'
     /// rows, users, identity providers, backup schedules and the values of secrets are not exported.
     ///
-    /// It replaces an earlier export in the directory, and keeps all other files. The same definitions give
-    /// the same bytes.
+    /// The export replaces an earlier export in the directory, and keeps all other files. The same
+    /// definitions give the same bytes.
     ///
     /// # Errors
     /// `denied` without the grant `read` on one of the maps, or `deploy` on one of the models; `conflict` if
