@@ -55,7 +55,7 @@ pub struct MapSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub computed: Vec<ComputedSpec>,
     /// The columns that bindings write. A binding adds its columns automatically. List a column here to
-    /// choose its type, or to use it in `rolling.latest` or in a lookup.
+    /// choose its type, or to use it in a rolling feature, a computed column, `rolling.latest` or a lookup.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub scores: Vec<ScoreSpec>,
     /// The memory limit of the map in the whole cluster, such as `2 GiB`. It covers rows and the state of

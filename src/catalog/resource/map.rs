@@ -163,7 +163,7 @@ impl Kind for MapSpec {
     ) -> Result<()> {
         let before = Self::entry(catalog, name).cloned();
         let consent = set.consent(name);
-        maps::apply(catalog, file, consent)?;
+        maps::apply(catalog, file, consent).map_err(|error| with_score_hint(error, catalog, name, set))?;
 
         // The bindings of the set are checked when they are applied, under their new definitions.
         for binding in catalog.bindings_of(catalog.map(name)?.id) {
@@ -258,6 +258,30 @@ impl Command {
     pub fn apply_map(file: &MapFile) -> Command {
         Command::apply_one::<MapSpec>(&file.map, file)
     }
+}
+
+/// Gives an error the right hint if it is about an unknown column that a binding of the map writes.
+///
+/// A map is applied before its bindings, because their models and rules may read its features. So a feature
+/// or a computed column that reads a score needs the map's own file to declare it, with its type.
+fn with_score_hint(error: Error, catalog: &Catalog, map: &str, set: &ChangeSet) -> Error {
+    let in_set = set.definitions.iter().filter(|definition| definition.kind == BindingSpec::KIND);
+    let mut bindings: Vec<BindingSpec> =
+        in_set.filter_map(|definition| definition.checked::<BindingSpec>().ok()).collect();
+    bindings.extend(catalog.bindings().map(|binding| binding.spec.clone()));
+
+    for binding in bindings.iter().filter(|binding| binding.map == map) {
+        for column in binding.columns() {
+            if error.message.contains(&format!("there is no column `{column}`")) {
+                let kind = if binding.outputs.contains_key(column) { "f64" } else { "str" };
+                return error.hint(format!(
+                    "a binding writes it: to read it here, declare it in the map, such as \
+                     `scores = [{{ name = \"{column}\", type = \"{kind}\" }}]`"
+                ));
+            }
+        }
+    }
+    error
 }
 
 /// The name of the latest map that a file creates or changes.
