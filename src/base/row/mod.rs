@@ -46,6 +46,7 @@ mod shallow;
 pub mod size;
 pub mod text;
 pub mod tuple;
+mod windows_name;
 
 pub use admission::{Writer, added_since, check, check_history, check_put, outdated_layout, outdated_row};
 pub use affinity::{check_affinity, require_affinity, with_affinity};
@@ -76,6 +77,7 @@ pub use scalar::{Scalar, VectorRef};
 pub use schema::Schema;
 pub use ser::{to_row, to_row_into};
 pub use shallow::{Depth, Shallow};
+pub use windows_name::WindowsName;
 
 // The hidden columns, in which the grid keeps its bookkeeping. *Rolling features* and *windows* are
 // aggregates over earlier events, *context* is what a write reads from other partitions, and a *label* is a

@@ -134,7 +134,12 @@ impl Pass {
     /// Call it after reading the rows. The horizons then cover every row that had expired before it could be
     /// read.
     pub(super) async fn horizons(&self, partition: PartitionId) -> Result<Horizons> {
-        match self.retry(|| self.host.barrier(partition, self.job.map, Barrier::Horizons)).await? {
+        self.horizons_of(self.job.map, partition).await
+    }
+
+    /// Fetches the [horizons](Self::horizons) of any map in one partition.
+    pub(super) async fn horizons_of(&self, map: MapId, partition: PartitionId) -> Result<Horizons> {
+        match self.retry(|| self.host.barrier(partition, map, Barrier::Horizons)).await? {
             WorkReply::Horizons(horizons) => Ok(horizons),
             other => Err(other.unexpected()),
         }

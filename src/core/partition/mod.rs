@@ -134,6 +134,7 @@ pub use view::{
     sources::SplitView,
     update_job::{UpdateJob, UpdatePlan},
 };
+pub use write::expired_events::read_coverage;
 
 pub(crate) use self::core::attached::Attachment;
 pub use self::core::{

@@ -16,7 +16,7 @@
 
 use std::sync::{
     Arc, OnceLock,
-    atomic::{AtomicU64, Ordering},
+    atomic::{AtomicU64, AtomicUsize, Ordering},
 };
 
 use dashmap::{DashMap, RwLock, SharedValue};
@@ -108,6 +108,9 @@ pub(super) struct Table {
     /// The records of an outbox, which leaves `records` unused. `None` for all other tables.
     queue: Option<Box<RwLock<RecordQueue>>>,
     scans: OpenScans,
+    /// In a table of window states, the number of leading series that have all events. It is kept here for
+    /// readers on other threads, which cannot see the replica's definitions.
+    pub(super) ready_series: AtomicUsize,
 }
 
 /// The shards of a table. Every access passes in its hash, so the map's own hasher is never used, and is one
@@ -123,6 +126,7 @@ impl Table {
             bytes: AtomicU64::new(0),
             affinities: AtomicU64::new(0),
             summary: Summary::default(),
+            ready_series: AtomicUsize::new(0),
             index: is_indexed.then(Box::default),
             uses: OnceLock::new(),
             ages: OnceLock::new(),

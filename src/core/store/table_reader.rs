@@ -5,7 +5,7 @@
 //! reads do not count as uses of the rows. So a query protects no row from eviction, or from expiring after
 //! the map's `max_idle`.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering};
 
 use embergrid_types::MapId;
 
@@ -64,6 +64,12 @@ impl TableReader {
     /// Whether the key of any row has an affinity, a part that chooses its partition.
     pub fn has_affinities(&self) -> bool {
         self.table.has_affinities()
+    }
+
+    /// In a table of window states, the number of leading series (aggregated values) that need no backfill.
+    /// The records that are read after this call have all events of those series.
+    pub(crate) fn ready_series(&self) -> usize {
+        self.table.ready_series.load(Ordering::Acquire)
     }
 
     /// The index of the rows by affinity, if the map declares one.

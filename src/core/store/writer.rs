@@ -8,7 +8,7 @@
 //! which this replica may serve as the primary. There is a new lease for each *tenure*, an uninterrupted
 //! period in that role.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering};
 
 use embergrid_base::prefetch::prefetch_value;
 use embergrid_types::{Epoch, JoinId, MapId, RowVersion, Timestamp};
@@ -171,6 +171,13 @@ impl Writer {
     pub fn touch(&self, map: MapId, hash: KeyHash) {
         if let Some(table) = self.tables.get(&map) {
             table.touch(hash);
+        }
+    }
+
+    /// Publishes the number of [ready series](super::TableReader::ready_series) of a table of window states.
+    pub(crate) fn set_ready_series(&mut self, table: MapId, ready: usize) {
+        if let Some(table) = self.tables.get(&table) {
+            table.ready_series.store(ready, Ordering::Release);
         }
     }
 

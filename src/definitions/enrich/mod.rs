@@ -30,6 +30,7 @@ mod enricher;
 mod entities;
 mod label_events;
 mod labels;
+mod named;
 mod rewrite;
 mod section;
 
@@ -39,5 +40,6 @@ pub use compile::{MapShape, OtherMaps};
 pub use computed::ComputedColumns;
 pub use enricher::{ContextColumns, Enricher, Incident, Progress};
 pub use labels::{Label, Labels};
+pub use named::{Coverage, NamedFeature, NamedWindows};
 pub use rewrite::{Dating, Rewrite};
 pub use section::{Lookup, Section, SectionEvent, SectionKind, Windows};

@@ -6,7 +6,8 @@
 //!
 //! The rows for the map's own entity are in one partition. Those for a *section*, the windows of another
 //! entity, may be in any. The job therefore [`pull`]s them from every partition, one page at a time. The
-//! partition's primary evaluates the [`EventQuery`], and keeps no state between two pages.
+//! partition's primary evaluates the [`EventQuery`], and keeps no state between two pages. A reader from
+//! outside the map, such as a row of another map, pulls the events of the map's own entity too.
 
 use std::{
     collections::BTreeSet,
@@ -97,6 +98,8 @@ pub(in crate::job) struct StreamEvent {
     pub(super) is_label: bool,
     /// Its place in the [order in which the grid came to know the events](super::streams::Order::Knowledge).
     pub(super) arrival: i64,
+    /// Its [rank](super::streams::Streams::add_outside_read) among the events with the same `arrival`.
+    pub(super) rank: i64,
     /// The key of its row.
     pub(super) key: Key,
     /// The packed [`Event`].
@@ -118,6 +121,7 @@ impl StreamEvent {
             stream: StreamId(windows.id, event.entity),
             is_label: windows.on.is_some(),
             arrival: windows.admitted_us(row, Event(&event.event))?,
+            rank: 0,
             key: key.clone(),
             packed: event.event,
         })
@@ -125,7 +129,28 @@ impl StreamEvent {
 
     /// Wraps the packed event of the row with this key for the map's own entity.
     pub(in crate::job) fn of_rolling(map: MapId, key: Key, arrival: i64, packed: Vec<u8>) -> Result<Self> {
-        Ok(StreamEvent { stream: StreamId(map, entity_of(&key)?), is_label: false, arrival, key, packed })
+        let stream = StreamId(map, entity_of(&key)?);
+        Ok(StreamEvent { stream, is_label: false, arrival, rank: 0, key, packed })
+    }
+
+    /// Evaluates the event of a row for the map's own entity, for a reader from outside the map.
+    ///
+    /// Such a reader has no place in the partition's log. So the event arrives at its admission time, and the
+    /// log only orders the events that share one, as those of a batch do.
+    fn of_rolling_by_admission(
+        map: MapId,
+        plan: &Plan,
+        record: &Record,
+        (key, row): (&Key, RowRef<'_>),
+        steps: &StepBudget,
+        now: Timestamp,
+    ) -> Result<Self> {
+        let time = event_time(plan, row, now)?;
+        let is_outlier = false;
+        let packed = plan.event(&RowInput::row(row, key.payload(), steps), time, is_outlier, &mut drop)?;
+
+        let event = StreamEvent::of_rolling(map, key.clone(), plan.admitted_us(row), packed)?;
+        Ok(StreamEvent { rank: rolling_arrival(plan, record)?.max(0), ..event })
     }
 }
 
@@ -135,6 +160,12 @@ pub(in crate::job) enum Wanted {
     /// For a replay: the events for all window states, with the series that were added up to this schema
     /// version.
     Ready(SchemaId),
+    /// For a reader from outside the map: the events for the windows with these `ids`, which are those of
+    /// sections, or the map's for its own entity. Each arrives at its admission time.
+    ///
+    /// The events of a section have the series that were added up to the schema version `level`, and those of
+    /// the map's own entity have all.
+    Windows { ids: Vec<MapId>, level: SchemaId },
     /// For a rebuild: the events for the window states in `scope` that the partitions `targets` hold.
     ///
     /// Each row gives only the series that it has already sent to the live window states. A backfill may yet
@@ -170,10 +201,11 @@ pub struct EventPage {
     rejection: Option<String>,
 }
 
-/// Adds the `wanted` events of a partition to `streams`, which has a list of events for each window state.
-/// Returns the counts of the partition's rows.
+/// Adds the `wanted` events of a map in one partition to `streams`, which has a list of events for each
+/// window state. Returns the counts of the partition's rows.
 pub(in crate::job) async fn pull(
     pass: &Pass,
+    map: MapId,
     partition: PartitionId,
     wanted: &Wanted,
     now: Timestamp,
@@ -186,8 +218,7 @@ pub(in crate::job) async fn pull(
 
         // The streams narrow their range of hashes when they exceed the memory budget, so each page asks for
         // the present range.
-        let query =
-            EventQuery { map: pass.job.map, wanted: wanted.clone(), hashes: streams.hashes(), now, after };
+        let query = EventQuery { map, wanted: wanted.clone(), hashes: streams.hashes(), now, after };
         let page = pass.retry(|| pass.host.pull_events(partition, query.clone())).await?;
 
         for event in &page.events {
@@ -220,7 +251,7 @@ impl EventQuery {
     /// `unavailable` if `view` is older than the query or than a row.
     pub fn page(&self, view: &MapView, rows: Vec<Record>) -> Result<EventPage> {
         let behind = || Error::unavailable("this node does not know the map's latest definition yet");
-        let (Wanted::Ready(level) | Wanted::Sent { level, .. }) = self.wanted;
+        let (Wanted::Ready(level) | Wanted::Windows { level, .. } | Wanted::Sent { level, .. }) = self.wanted;
         let Some(schema) = view.map.schema() else { return Err(behind()) };
         if view.map.level() < level {
             return Err(behind());
@@ -235,10 +266,9 @@ impl EventQuery {
             let key = Key::from_packed(record.key())?;
 
             // A row on which an expression fails is counted as rejected, and does not fail the page.
-            let events = self.wanted_events(view, (&key, row), &steps);
+            let events = self.wanted_events(view, &record, (&key, row), &steps);
             page.tally.count(&mut page.rejection, record.key(), events.as_ref().err());
             for event in events.unwrap_or_default() {
-                let event = StreamEvent::of_section(view, (&key, row), event)?;
                 if self.hashes.contains(&event.stream.stable_hash()) {
                     let StreamId(_, entity) = &event.stream;
                     bytes += entity.packed().len() + record.key().len() + event.packed.len();
@@ -258,23 +288,57 @@ impl EventQuery {
     fn wanted_events(
         &self,
         view: &MapView,
+        record: &Record,
+        (key, row): (&Key, RowRef<'_>),
+        steps: &StepBudget,
+    ) -> Result<Vec<StreamEvent>> {
+        let mut events = Vec::new();
+        if let Wanted::Windows { ids, .. } = &self.wanted
+            && let Some(plan) = &view.rolling
+            && ids.contains(&self.map)
+        {
+            events.push(StreamEvent::of_rolling_by_admission(
+                self.map,
+                plan,
+                record,
+                (key, row),
+                steps,
+                self.now,
+            )?);
+        }
+
+        for event in self.wanted_section_events(view, (key, row), steps)? {
+            events.push(StreamEvent::of_section(view, (key, row), event)?);
+        }
+        Ok(events)
+    }
+
+    /// Those of the [wanted events](Self::wanted_events) that are for sections.
+    fn wanted_section_events(
+        &self,
+        view: &MapView,
         (key, row): (&Key, RowRef<'_>),
         steps: &StepBudget,
     ) -> Result<Vec<SectionEvent>> {
         let Some(enricher) = &view.enricher else { return Ok(Vec::new()) };
         let level = match &self.wanted {
-            Wanted::Ready(level) => *level,
+            Wanted::Windows { ids, .. } if *ids == [self.map] => return Ok(Vec::new()),
+            Wanted::Ready(level) | Wanted::Windows { level, .. } => *level,
             Wanted::Sent { .. } => enricher.progress_of(row).sent,
         };
 
         // Failures of `where` are ignored: they were counted when the row first sent its events.
         let mut events = section_events(view, (key, row), steps, SchemaId(0)..level, self.now, &mut drop)?;
-        if let Wanted::Sent { scope, targets, .. } = &self.wanted {
-            events.retain(|SectionEvent { section, entity, .. }| {
-                targets.contains(&enricher.partition_of(entity))
-                    && scope.contains(self.map.section(*section), entity.packed())
-            });
-        }
+        events.retain(|SectionEvent { section, entity, .. }| {
+            let id = self.map.section(*section);
+            match &self.wanted {
+                Wanted::Ready(_) => true,
+                Wanted::Windows { ids, .. } => ids.contains(&id),
+                Wanted::Sent { scope, targets, .. } => {
+                    targets.contains(&enricher.partition_of(entity)) && scope.contains(id, entity.packed())
+                }
+            }
+        });
         Ok(events)
     }
 }

@@ -100,6 +100,8 @@ pub(in crate::job) struct Stream {
 #[derive(Debug)]
 struct Item {
     position: Position,
+    /// Orders the items with the same [major position](Order::major), before anything else does.
+    rank: i64,
     role: Role,
     /// The place of its row's key in the arena.
     key: Range<usize>,
@@ -137,7 +139,17 @@ impl Streams {
     /// because they determine which events are kept.
     pub(super) fn add_read(&mut self, id: &StreamId, position: Position, key: &[u8], row: u32) {
         if let Some(stream) = self.open(id, self.order.major(position)) {
-            self.bytes += stream.push(position, Role::Read(row), key, &[]);
+            self.bytes += stream.push(position, 0, Role::Read(row), key, &[]);
+            self.shrink();
+        }
+    }
+
+    /// Like [`add_read`](Self::add_read), for a reader from outside the stream's map. It sees only the events
+    /// that arrived strictly before it: its *rank* among the items with its arrival is below that of any
+    /// event.
+    pub(super) fn add_outside_read(&mut self, id: &StreamId, position: Position, row: u32) {
+        if let Some(stream) = self.open(id, self.order.major(position)) {
+            self.bytes += stream.push(position, -1, Role::Read(row), &[], &[]);
             self.shrink();
         }
     }
@@ -186,7 +198,7 @@ impl Streams {
 
         let is_label = event.is_label && !Mutant::ReplaySortsLabelsByKey.is_on();
         let role = if is_label { Role::Label } else { Role::Creation };
-        self.bytes += stream.push(position, role, event.key.packed(), &event.packed);
+        self.bytes += stream.push(position, event.rank, role, event.key.packed(), &event.packed);
         self.shrink();
     }
 
@@ -216,32 +228,32 @@ impl Stream {
     }
 
     /// Appends an item. Returns the bytes by which the stream has grown.
-    fn push(&mut self, position: Position, role: Role, key: &[u8], event: &[u8]) -> usize {
+    fn push(&mut self, position: Position, rank: i64, role: Role, key: &[u8], event: &[u8]) -> usize {
         let before = self.size();
         let start = self.arena.len();
         self.arena.extend_from_slice(key);
         self.arena.extend_from_slice(event);
-        self.items.push(Item { position, role, key: start..start + key.len(), end: self.arena.len() });
+        self.items.push(Item { position, rank, role, key: start..start + key.len(), end: self.arena.len() });
         self.size() - before
     }
 
     /// Sorts the items into the order in which they are folded.
     ///
-    /// They go by the stream's [`Order`], and then by event time. At equal times, labels come first. Then
-    /// rows follow by arrival and key. Each row's read precedes its own event, so that a row never counts
-    /// itself.
+    /// They go by the stream's [`Order`], by rank, and then by event time. At equal times, labels come first.
+    /// Then rows follow by arrival and key. Each row's read precedes its own event, so that a row never
+    /// counts itself.
     pub(in crate::job) fn sort(&mut self) {
-        self.items.sort_unstable_by_key(|Item { position, role, key, .. }| {
+        self.items.sort_unstable_by_key(|Item { position, rank, role, key, .. }| {
             let key = &self.arena[key.clone()];
             let follows_labels = *role != Role::Label;
-            (self.order.major(*position), position.time, follows_labels, position.arrival, key, *role)
+            (self.order.major(*position), *rank, position.time, follows_labels, position.arrival, key, *role)
         });
     }
 
     /// Returns the role, the event time, the key of the row and the event of each item. The event of a read
     /// is empty. After [`Stream::sort`], the earliest item comes first.
     pub(in crate::job) fn items(&self) -> impl Iterator<Item = (Role, Timestamp, &[u8], Event<'_>)> {
-        self.items.iter().map(|Item { position, role, key, end }| {
+        self.items.iter().map(|Item { position, role, key, end, .. }| {
             (*role, position.time, &self.arena[key.clone()], Event(&self.arena[key.end..*end]))
         })
     }

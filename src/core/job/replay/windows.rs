@@ -212,7 +212,7 @@ impl WindowReplay {
             self.sweep(Self::add_section_events).await;
             let wanted = Wanted::Ready(self.view.map.enrichment.ready);
             for partition in others {
-                pull(pass, *partition, &wanted, self.now, &mut self.streams).await?;
+                pull(pass, pass.job.map, *partition, &wanted, self.now, &mut self.streams).await?;
                 self.horizons.merge(&pass.horizons(*partition).await?);
             }
         }

@@ -202,6 +202,7 @@ impl WindowStates {
             store.change_maps(&[map.outbox()], &[]);
         }
 
+        store.set_ready_series(map.window_states(), definition.ready);
         self.definitions.insert(map, definition.clone());
     }
 

@@ -16,8 +16,13 @@
 //!
 //! Numbered rules are those of `src/docs/internals/protocol.md`.
 
+use std::borrow::Cow;
+
 use embergrid_base::row::{Kind, MAX_COLUMNS, RowRef, Schema, enrichment::MAX_AHEAD_MS};
-use embergrid_definitions::rolling::{Features, Horizons, Plan};
+use embergrid_definitions::{
+    enrich::{Coverage, NamedWindows},
+    rolling::{Features, Horizons, Plan},
+};
 use embergrid_types::{Error, MapId, Result, Timestamp};
 
 use super::WritePath;
@@ -28,10 +33,13 @@ use crate::{
             positions::Positions,
         },
         messages::effect::Effect,
-        replica::entry::Change,
+        replica::{
+            entry::Change,
+            positions::{Monotonic, key_of},
+        },
         view::MapView,
     },
-    store::Record,
+    store::{NotServing, Reader, Record, TableReader},
 };
 
 /// The id of the first column's horizon. The lower ids in the same table are those of partitions, and hold
@@ -169,9 +177,43 @@ pub(crate) fn remove_incomplete(
     }
 }
 
+/// The events that the committed window states of one partition are known to have, for
+/// [`NamedWindows::read`]. Call it before you read the window states: a backfill may end in between.
+///
+/// `now_mono_us` reads the monotonic clock, for the check of the lease.
+pub fn read_coverage<'a>(
+    reader: &Reader,
+    windows: &'a NamedWindows,
+    now_mono_us: impl Fn() -> u64,
+) -> std::result::Result<Cow<'a, Coverage>, NotServing> {
+    if let Some(coverage) = &windows.coverage {
+        return Ok(Cow::Borrowed(coverage));
+    }
+
+    // The entry that ends a backfill stores its horizons before it makes the series ready, so they are read in
+    // the opposite order.
+    let ready = reader.read_table(windows.table(), TableReader::ready_series, &now_mono_us)?;
+    let read_horizons = |table: &TableReader| {
+        let mut horizons = Vec::new();
+        for series in windows.plan.additions() {
+            let row = table.find(key_of(FIRST_SERIES_ID + series.start as u64).packed());
+            if let Some(horizon) = horizon_of(Seconds::of(row.as_ref())) {
+                horizons.extend(series.map(|index| (index, horizon)));
+            }
+        }
+        horizons
+    };
+    let horizons = reader.read_table(windows.id.delivery_watermarks(), read_horizons, &now_mono_us)?;
+    Ok(Cow::Owned(Coverage { ready, horizons }))
+}
+
 /// The horizon with this id, if it has ever been raised.
 fn read_watermark(log: &LogWriter<'_>, map: MapId, id: u64) -> Option<Timestamp> {
-    let seconds: Seconds = Positions(log).get(map.delivery_watermarks(), id);
+    horizon_of(Positions(log).get(map.delivery_watermarks(), id))
+}
+
+/// The time of a stored horizon; none if no row has expired.
+fn horizon_of(seconds: Seconds) -> Option<Timestamp> {
     if seconds == 0 {
         return None;
     }
