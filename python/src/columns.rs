@@ -74,7 +74,7 @@ impl Buffers {
             Kind::F64 => float(f64::from_ne_bytes(word(&self.data, row)?)),
             Kind::Timestamp => Scalar::Timestamp(Timestamp(i64::from_ne_bytes(word(&self.data, row)?))),
             Kind::Str => Scalar::Str(str::from_utf8(self.data.get(offset(row)?..offset(row + 1)?)?).ok()?),
-            Kind::I32 | Kind::F32 | Kind::Bytes | Kind::Vector(_) => return None,
+            Kind::I32 | Kind::F32 | Kind::Bytes | Kind::Vector(_) | Kind::List(_) => return None,
         })
     }
 }

@@ -125,6 +125,9 @@ pub(crate) fn to_python(py: Python<'_>, value: Scalar<'_>) -> PyResult<Py<PyAny>
         Scalar::Bytes(bytes) => bytes.into_py_any(py),
         Scalar::Timestamp(at) => Ok(values(py)?.call_method1("from_epoch_ms", (at.0,))?.unbind()),
         Scalar::Vector(vector) => vector.iter().collect::<Vec<_>>().into_py_any(py),
+        Scalar::List(list) => {
+            list.iter().map(|element| to_python(py, element)).collect::<PyResult<Vec<_>>>()?.into_py_any(py)
+        }
     }
 }
 

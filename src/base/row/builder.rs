@@ -1,9 +1,9 @@
 //! Builds packed rows, the binary form in which rows are sent, stored and scored (see
 //! [`layout`](super::layout)).
 //!
-//! A [`Builder`] starts from a row of nulls. Values of a fixed width are written in place. Texts and bytes
-//! are appended in the order in which they are set, and are put into the order of the layout at the end, if
-//! necessary.
+//! A [`Builder`] starts from a row of nulls. Values of a fixed width are written in place. Texts, bytes and
+//! lists are appended in the order in which they are set, and are put into the order of the layout at the
+//! end, if necessary.
 
 use embergrid_types::{Error, Result, TimeUnit};
 
@@ -22,7 +22,7 @@ pub struct Builder<'s> {
     time_unit: Option<TimeUnit>,
     /// The offset of the fixed section.
     fixed_at: usize,
-    /// Header, bitmap, fixed section and offsets, and then the bytes of `str` and `bytes` columns in the
+    /// Header, bitmap, fixed section and offsets, and then the elements of the variable section in the
     /// order in which they were set.
     row: Vec<u8>,
     /// For each element of the variable section, its start and end in `row`.
@@ -213,11 +213,12 @@ impl<'s> Builder<'s> {
         Ok(self.row)
     }
 
-    /// Appends a text or bytes to `row`, and returns their start and end. A null takes no bytes.
+    /// Appends a text, bytes or a list to `row`, and returns their start and end. A null takes no bytes.
     fn append(&mut self, value: Scalar<'_>) -> Result<(usize, usize)> {
         let bytes = match value {
             Scalar::Str(text) => text.as_bytes(),
             Scalar::Bytes(bytes) => bytes,
+            Scalar::List(list) => list.as_bytes(),
             _ => return Ok((0, 0)),
         };
         if bytes.len() > self.schema.max_row_bytes() {
@@ -277,7 +278,7 @@ pub(super) fn store(cell: &mut [u8], value: Scalar<'_>) {
         Scalar::F64(value) => cell.copy_from_slice(&value.to_le_bytes()),
         Scalar::Timestamp(value) => cell.copy_from_slice(&value.0.to_le_bytes()),
         Scalar::Vector(vector) => cell.copy_from_slice(vector.as_le_bytes()),
-        Scalar::Null | Scalar::Str(_) | Scalar::Bytes(_) => cell.fill(0),
+        Scalar::Null | Scalar::Str(_) | Scalar::Bytes(_) | Scalar::List(_) => cell.fill(0),
     }
 }
 

@@ -50,7 +50,7 @@ impl Cells<'_> {
             Kind::F32 => Scalar::F32(f32::from_le_bytes(self.own_bytes(slot)?)),
             Kind::F64 => Scalar::F64(f64::from_le_bytes(self.own_bytes(slot)?)),
             Kind::Timestamp => Scalar::Timestamp(Timestamp(i64::from_le_bytes(self.own_bytes(slot)?))),
-            Kind::Str | Kind::Bytes | Kind::Vector(_) => return None,
+            Kind::Str | Kind::Bytes | Kind::Vector(_) | Kind::List(_) => return None,
         })
     }
 
@@ -90,7 +90,9 @@ impl Slot {
             Kind::F32 => self.scan_as(Kind::F32, rows, visit),
             Kind::F64 => self.scan_as(Kind::F64, rows, visit),
             Kind::Timestamp => self.scan_as(Kind::Timestamp, rows, visit),
-            Kind::Str | Kind::Bytes | Kind::Vector(_) => debug_assert!(false, "the column is not primitive"),
+            Kind::Str | Kind::Bytes | Kind::Vector(_) | Kind::List(_) => {
+                debug_assert!(false, "the column is not primitive")
+            }
         }
     }
 

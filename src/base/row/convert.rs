@@ -8,7 +8,7 @@ use std::fmt;
 
 use embergrid_types::{Error, Result, TimeUnit, Timestamp, WrongUnit, local_time};
 
-use super::{Column, Kind, Scalar, is_integer, rounding, rounds_integer};
+use super::{Column, Kind, ListKind, ListRef, Scalar, is_integer, rounding, rounds_integer};
 
 /// The value as the column stores it, or a rejection that names column, value and bounds. `unit` is that of
 /// epoch numbers.
@@ -32,6 +32,21 @@ pub(super) fn fit<'a>(column: &Column, value: Scalar<'a>, unit: Option<TimeUnit>
         in_range(column, stored)?;
     }
     Ok(stored)
+}
+
+/// The value as a list stores it, or a rejection that names the element by its `number`, from 1.
+pub(super) fn element(kind: ListKind, number: usize, value: Scalar<'_>) -> Result<Scalar<'_>> {
+    if value.is_null() {
+        return Err(Error::invalid(format!("element {number} of the list is null"))
+            .hint("a list cannot hold nulls: leave the element out"));
+    }
+    if value.kind() == Some(kind.element()) {
+        return Ok(value);
+    }
+
+    cast(kind.element(), value, None).map_err(|why| {
+        Error::invalid(format!("element {number} of the {}: {} {why}", Kind::List(kind), shown(value)))
+    })
 }
 
 #[cold]
@@ -167,6 +182,8 @@ fn cast<'a>(
         (Kind::F64, Scalar::I64(number)) => Ok(Scalar::F64(number as f64)),
         (Kind::Timestamp, _) => timestamp(value, unit).map(Scalar::Timestamp),
         (Kind::Vector(_), Scalar::Vector(_)) => Err(Misfit::Length),
+        // Where values bring their own types, nothing tells the type of an empty list.
+        (Kind::List(kind), Scalar::List(list)) if list.is_empty() => Ok(Scalar::List(ListRef::empty(kind))),
         _ => Err(Misfit::Type),
     }
 }

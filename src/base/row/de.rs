@@ -6,7 +6,7 @@ use std::fmt;
 use embergrid_types::Error;
 use serde::{
     de::{
-        self, DeserializeOwned, DeserializeSeed, Deserializer, MapAccess, Visitor,
+        self, DeserializeOwned, DeserializeSeed, Deserializer, IntoDeserializer, MapAccess, Visitor,
         value::{SeqDeserializer, StrDeserializer},
     },
     forward_to_deserialize_any,
@@ -120,6 +120,15 @@ impl Cell<'_> {
     }
 }
 
+/// Lets a cell be an element of a list.
+impl<'de> IntoDeserializer<'de, Rejection> for Cell<'de> {
+    type Deserializer = Self;
+
+    fn into_deserializer(self) -> Self {
+        self
+    }
+}
+
 impl<'de> Deserializer<'de> for Cell<'de> {
     type Error = Rejection;
 
@@ -135,6 +144,7 @@ impl<'de> Deserializer<'de> for Cell<'de> {
             Scalar::Bytes(bytes) => visitor.visit_borrowed_bytes(bytes),
             Scalar::Timestamp(at) => visitor.visit_i64(at.0),
             Scalar::Vector(vector) => visitor.visit_seq(SeqDeserializer::new(vector.iter())),
+            Scalar::List(list) => SeqDeserializer::new(list.iter().map(Cell)).deserialize_any(visitor),
         }
     }
 

@@ -303,6 +303,7 @@ fn variable_bytes(value: Scalar<'_>) -> &[u8] {
     match value {
         Scalar::Str(text) => text.as_bytes(),
         Scalar::Bytes(bytes) => bytes,
+        Scalar::List(list) => list.as_bytes(),
         _ => &[],
     }
 }

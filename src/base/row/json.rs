@@ -1,9 +1,9 @@
 //! The JSON form of values and rows.
 //!
 //! Integers and finite floats are numbers; `NaN`, `Infinity` and `-Infinity` are strings. Bytes are base64,
-//! vectors are arrays, and timestamps are RFC 3339 (epoch numbers are accepted on input). JavaScript has no
-//! 64-bit integers in JSON, so input may give an integer as a string. An integer column accepts any integer
-//! in that form, and a float column those from 2^53 on.
+//! vectors and lists are arrays, and timestamps are RFC 3339 (epoch numbers are accepted on input).
+//! JavaScript has no 64-bit integers in JSON, so input may give an integer as a string. A column or a list of
+//! integers accepts any integer in that form, and a float column those from 2^53 on.
 
 use std::{borrow::Cow, fmt::Display};
 
@@ -14,7 +14,7 @@ use serde::ser::{Serialize, Serializer};
 use serde_json::{Map, Value};
 
 use super::{
-    Builder, Column, Kind, RowRef, Scalar, VectorRef, check_rounding,
+    Builder, Column, Kind, ListBuf, ListKind, RowRef, Scalar, VectorRef, check_rounding,
     convert::{self, narrow},
     is_big_integer, is_integer,
     text::set_text,
@@ -41,6 +41,7 @@ impl Serialize for Scalar<'_> {
             Scalar::Bytes(bytes) => serializer.serialize_str(&STANDARD.encode(bytes)),
             Scalar::Timestamp(at) => serializer.collect_str(&at),
             Scalar::Vector(vector) => serializer.collect_seq(vector.iter().map(Scalar::F32)),
+            Scalar::List(list) => serializer.collect_seq(list.iter()),
         }
     }
 }
@@ -54,8 +55,8 @@ impl JsonSchema for Scalar<'_> {
         json_schema!({
             "type": ["null", "boolean", "number", "string", "array"],
             "items": { "type": ["number", "string"] },
-            "description": "Bytes are base64, timestamps RFC 3339, vectors arrays. Floats may be `NaN`, \
-                `Infinity` or `-Infinity`, as strings.",
+            "description": "Bytes are base64, timestamps RFC 3339, vectors and lists arrays. Floats may be \
+                `NaN`, `Infinity` or `-Infinity`, as strings.",
         })
     }
 }
@@ -121,6 +122,7 @@ pub fn set(builder: &mut Builder<'_>, i: usize, value: &Value) -> Result<()> {
             let bytes = vector(column, elements)?;
             builder.set(i, Scalar::Vector(VectorRef::from_le_bytes(&bytes)))
         }
+        (Kind::List(kind), Value::Array(elements)) => builder.set(i, list(column, kind, elements)?.scalar()),
         (_, Value::Array(_)) => Err(mistyped(column, "an array")),
         (_, Value::Object(_)) => Err(mistyped(column, "an object")),
     }
@@ -163,6 +165,25 @@ pub(super) fn vector(column: &Column, elements: &[Value]) -> Result<Vec<u8>> {
         bytes.extend_from_slice(&number.to_le_bytes());
     }
     Ok(bytes)
+}
+
+/// Packs the elements of a JSON array as a list.
+fn list(column: &Column, kind: ListKind, elements: &[Value]) -> Result<ListBuf> {
+    let mut list = ListBuf::new(kind);
+    for element in elements {
+        let value = match element {
+            Value::Null => Scalar::Null,
+            Value::Bool(flag) => Scalar::Bool(*flag),
+            Value::Number(written) => number(column, written)?,
+            Value::String(text) if kind == ListKind::I64 && is_integer(text) => {
+                Scalar::I64(text.parse().map_err(|_| mistyped(column, "a list of integers beyond i64"))?)
+            }
+            Value::String(text) => Scalar::Str(text),
+            Value::Array(_) | Value::Object(_) => return Err(mistyped(column, "a nested value")),
+        };
+        list.push(value).map_err(|error| error.within(format_args!("the column `{}`", column.name)))?;
+    }
+    Ok(list)
 }
 
 fn mistyped(column: &Column, what: &str) -> Error {

@@ -5,10 +5,12 @@ use std::{fmt, str::FromStr};
 use embergrid_types::{Error, KeyKind, nearest};
 use serde::{Deserialize, Serialize};
 
+use super::ListKind;
+
 /// The most elements of a vector column.
 pub const MAX_VECTOR: u32 = 65_536;
 
-/// The type of a column. Written as in schema files: `f64`, `str`, `vector<f32,30>`.
+/// The type of a column. Written as in schema files: `f64`, `str`, `vector<f32,30>`, `list<i64>`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum Kind {
@@ -30,6 +32,8 @@ pub enum Kind {
     Timestamp,
     /// This many `f32`.
     Vector(u32),
+    /// Up to [`MAX_LIST`](super::MAX_LIST) integers or texts, none of them null.
+    List(ListKind),
 }
 
 impl Kind {
@@ -51,14 +55,14 @@ impl Kind {
             Kind::I32 | Kind::F32 => Some(4),
             Kind::I64 | Kind::F64 | Kind::Timestamp => Some(8),
             Kind::Vector(len) => Some(len as usize * 4),
-            Kind::Str | Kind::Bytes => None,
+            Kind::Str | Kind::Bytes | Kind::List(_) => None,
         }
     }
 
     /// Whether a value is a number, a bool or a timestamp.
     #[inline]
     pub fn is_primitive(self) -> bool {
-        !matches!(self, Kind::Str | Kind::Bytes | Kind::Vector(_))
+        !matches!(self, Kind::Str | Kind::Bytes | Kind::Vector(_) | Kind::List(_))
     }
 
     /// Whether it is a number: something a range can bound and a model can take without an expression.
@@ -79,6 +83,7 @@ impl fmt::Display for Kind {
             Kind::Bytes => f.write_str("bytes"),
             Kind::Timestamp => f.write_str("timestamp"),
             Kind::Vector(len) => write!(f, "vector<f32,{len}>"),
+            Kind::List(kind) => write!(f, "list<{}>", kind.element()),
         }
     }
 }
@@ -96,6 +101,8 @@ impl FromStr for Kind {
             "str" => Kind::Str,
             "bytes" => Kind::Bytes,
             "timestamp" => Kind::Timestamp,
+            "list<i64>" => Kind::List(ListKind::I64),
+            "list<str>" => Kind::List(ListKind::Str),
             _ => return vector(text),
         })
     }
@@ -137,8 +144,11 @@ fn unknown(text: &str) -> Error {
     let alias = ALIASES.iter().find(|(from, _)| *from == text).map(|(_, to)| *to);
     let error = Error::invalid(format!("`{text}` is not a type"));
     match alias.or_else(|| nearest(text, NAMES)) {
+        _ if text.starts_with("list") => {
+            error.hint("lists are `list<i64>` and `list<str>`; floats go into a `vector<f32,N>`")
+        }
         Some(near) => error.hint(format!("did you mean `{near}`?")),
-        None => error.hint(format!("types are {} and vector<f32,N>", NAMES.join(", "))),
+        None => error.hint(format!("types are {}, vector<f32,N>, list<i64> and list<str>", NAMES.join(", "))),
     }
 }
 
@@ -172,6 +182,8 @@ mod tests {
             Kind::Bytes,
             Kind::Timestamp,
             Kind::Vector(30),
+            Kind::List(ListKind::I64),
+            Kind::List(ListKind::Str),
         ];
         for kind in kinds {
             assert_eq!(kind.to_string().parse(), Ok(kind));

@@ -5,7 +5,7 @@
 //! null bitmap      one bit per column, in slot order, set = null; bits beyond the last column are 0
 //! fixed section    in slot order, little-endian, unaligned; a null's bytes are 0
 //! offsets          a u32 LE per element of the variable section: its end, from that section's start
-//! variable section the bytes of `str` and `bytes` columns in slot order; a null takes none
+//! variable section the bytes of `str`, `bytes` and list columns in slot order; a null takes none
 //! missing flags    one bit per column, in slot order, without trailing zero bytes; most rows have none
 //! ```
 //!
@@ -39,8 +39,8 @@ pub(super) struct Layout {
     pub(super) fixed_at: usize,
     /// The offset of the table of offsets.
     pub(super) offsets_at: usize,
-    /// The offset of the variable section, which is also the length of a row without `str` and `bytes`
-    /// values.
+    /// The offset of the variable section, which is also the length of a row in which that section is
+    /// empty.
     pub(super) variable_at: usize,
     /// Set if a later schema has dropped or widened one of its columns. For each rank of the schema that
     /// reads the rows, it has the slot in these rows, unless they predate the column.

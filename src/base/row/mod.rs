@@ -28,6 +28,7 @@ mod kind;
 pub mod label;
 pub mod latest;
 mod layout;
+mod list;
 mod lookup;
 mod packed;
 mod parameters;
@@ -68,6 +69,7 @@ pub use json_text::{
 };
 pub use kind::{Kind, MAX_VECTOR};
 pub use layout::Slot;
+pub use list::{ListBuf, ListKind, ListRef, MAX_LIST};
 pub use lookup::{Found, KeySearch};
 pub use packed::{RowRef, written_under};
 pub use parameters::{MAX_PARAMETER_BYTES, MAX_PARAMETER_VALUES, Parameter, Parameters};

@@ -11,7 +11,7 @@ use std::{fmt, ops::Range};
 use embergrid_types::{Error, Result, SchemaId};
 
 use super::{
-    CONTEXT, Cells, Kind, Scalar, Schema, VectorRef,
+    CONTEXT, Cells, Kind, ListRef, Scalar, Schema, VectorRef,
     builder::too_long,
     layout::{HEADER_BYTES, Layout, Slot, Span, next_bit, set_bits, slot_bit},
 };
@@ -212,7 +212,7 @@ impl<'a> RowRef<'a> {
         }
     }
 
-    /// Reads a text, bytes or a vector.
+    /// Reads a text, bytes, a vector or a list.
     fn read_slice(&self, &slot: &Slot) -> Option<Scalar<'a>> {
         let bytes = self.bytes_of(slot)?;
         if self.is_null_at(slot) {
@@ -222,6 +222,7 @@ impl<'a> RowRef<'a> {
         Some(match slot.kind {
             Kind::Str => Scalar::Str(std::str::from_utf8(bytes).ok()?),
             Kind::Vector(_) => Scalar::Vector(VectorRef::from_le_bytes(bytes)),
+            Kind::List(_) => Scalar::List(ListRef::trusted(bytes)),
             _ => Scalar::Bytes(bytes),
         })
     }
@@ -331,22 +332,39 @@ impl<'a> RowRef<'a> {
         }
 
         if self.is_moved() {
-            return self.check_moved_texts();
+            return self.check_moved_values();
         }
         self.check_nulls()?;
         self.check_values()
     }
 
-    /// Checks that the texts of a moved row are UTF-8. It need not be canonical otherwise, because a write
-    /// never stores such a row without repacking it.
+    /// Checks the texts and lists of a moved row. It need not be canonical otherwise, because a write never
+    /// stores such a row without repacking it.
     #[cold]
-    fn check_moved_texts(&self) -> Result<()> {
+    fn check_moved_values(&self) -> Result<()> {
         for slot in self.schema.texts() {
             if let Some(own) = self.layout.locate(*slot)
                 && !self.is_null_at(own)
                 && self.read_slice(&own).is_none()
             {
                 return Err(self.wrong(slot.rank(), "is a str and not UTF-8"));
+            }
+        }
+        self.check_lists()
+    }
+
+    /// Checks that each list is well-formed, and has the elements of its column.
+    #[inline(never)]
+    fn check_lists(&self) -> Result<()> {
+        for slot in self.schema.lists() {
+            let Some(own) = self.layout.locate(*slot) else { continue };
+            if self.is_null_at(own) {
+                continue;
+            }
+
+            let list = self.bytes_of(own).and_then(ListRef::new);
+            if list.is_none_or(|list| Kind::List(list.kind()) != slot.kind) {
+                return Err(self.wrong(slot.rank(), &format!("is not a valid {}", slot.kind)));
             }
         }
         Ok(())
@@ -382,11 +400,14 @@ impl<'a> RowRef<'a> {
         )
     }
 
-    /// Checks that bools are 0 or 1, and texts UTF-8.
+    /// Checks that bools are 0 or 1, lists well-formed, and texts UTF-8.
     fn check_values(&self) -> Result<()> {
         let fixed = self.cells().fixed;
         if let Some(slot) = self.schema.bools().iter().find(|slot| fixed.get(slot.at()) > Some(&1)) {
             return Err(self.wrong(slot.rank(), "is a bool and neither 0 nor 1"));
+        }
+        if !self.schema.lists().is_empty() {
+            self.check_lists()?;
         }
 
         // If the whole variable section is ASCII, every text in it is valid UTF-8.

@@ -3,7 +3,7 @@
 use embergrid_types::{SchemaId, Timestamp};
 use proptest::{collection::vec, option, prelude::*};
 
-use super::{Builder, Column, Kind, Scalar, Schema, VectorRef, Writer};
+use super::{Builder, Column, Kind, ListBuf, ListKind, Scalar, Schema, VectorRef, Writer};
 
 /// A column of every kind, then scores.
 pub(crate) fn schema() -> Schema {
@@ -52,6 +52,7 @@ pub(crate) enum Owned {
     Bytes(Vec<u8>),
     Timestamp(i64),
     Vector(Vec<u8>),
+    List(ListBuf),
 }
 
 impl Owned {
@@ -67,6 +68,7 @@ impl Owned {
             Owned::Bytes(value) => Scalar::Bytes(value),
             Owned::Timestamp(value) => Scalar::Timestamp(Timestamp(*value)),
             Owned::Vector(value) => Scalar::Vector(VectorRef::from_le_bytes(value)),
+            Owned::List(list) => list.scalar(),
         }
     }
 }
@@ -88,6 +90,16 @@ fn value(column: &Column) -> BoxedStrategy<Owned> {
         Kind::Timestamp => (-62_000_000_000_000i64..250_000_000_000_000).prop_map(Owned::Timestamp).boxed(),
         Kind::Vector(len) => vec(any::<f32>(), len as usize)
             .prop_map(|values| Owned::Vector(values.iter().flat_map(|value| value.to_le_bytes()).collect()))
+            .boxed(),
+        Kind::List(ListKind::I64) => vec(any::<i64>(), 0..5)
+            .prop_map(|ids| {
+                Owned::List(ListBuf::of(ListKind::I64, ids.into_iter().map(Scalar::I64)).unwrap())
+            })
+            .boxed(),
+        Kind::List(ListKind::Str) => vec(".{0,5}", 0..5)
+            .prop_map(|tags| {
+                Owned::List(ListBuf::of(ListKind::Str, tags.iter().map(|tag| Scalar::Str(tag))).unwrap())
+            })
             .boxed(),
     };
     if column.nullable {

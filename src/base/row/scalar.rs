@@ -4,7 +4,7 @@ use std::fmt;
 
 use embergrid_types::{KeyRef, Timestamp};
 
-use super::Kind;
+use super::{Kind, ListRef};
 
 /// One value of a row, borrowed from it.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -32,6 +32,8 @@ pub enum Scalar<'a> {
     Timestamp(Timestamp),
     /// A vector of `f32`.
     Vector(VectorRef<'a>),
+    /// A list of integers or of texts.
+    List(ListRef<'a>),
 }
 
 impl<'a> Scalar<'a> {
@@ -49,6 +51,7 @@ impl<'a> Scalar<'a> {
             Scalar::Bytes(_) => Kind::Bytes,
             Scalar::Timestamp(_) => Kind::Timestamp,
             Scalar::Vector(vector) => Kind::Vector(vector.len() as u32),
+            Scalar::List(list) => Kind::List(list.kind()),
         })
     }
 
@@ -93,7 +96,9 @@ impl<'a> Scalar<'a> {
             Scalar::F32(value) => f64::from(value),
             Scalar::F64(value) => value,
             Scalar::Timestamp(at) => at.0 as f64,
-            Scalar::Null | Scalar::Str(_) | Scalar::Bytes(_) | Scalar::Vector(_) => return None,
+            Scalar::Null | Scalar::Str(_) | Scalar::Bytes(_) | Scalar::Vector(_) | Scalar::List(_) => {
+                return None;
+            }
         })
     }
 
@@ -107,7 +112,9 @@ impl<'a> Scalar<'a> {
             Scalar::F32(value) => value,
             Scalar::F64(value) => value as f32,
             Scalar::Timestamp(at) => at.0 as f32,
-            Scalar::Null | Scalar::Str(_) | Scalar::Bytes(_) | Scalar::Vector(_) => return None,
+            Scalar::Null | Scalar::Str(_) | Scalar::Bytes(_) | Scalar::Vector(_) | Scalar::List(_) => {
+                return None;
+            }
         })
     }
 
@@ -122,7 +129,9 @@ impl<'a> Scalar<'a> {
             Scalar::F32(value) => truncate(f64::from(value)),
             Scalar::F64(value) => truncate(value),
             Scalar::Timestamp(at) => at.0,
-            Scalar::Null | Scalar::Str(_) | Scalar::Bytes(_) | Scalar::Vector(_) => return None,
+            Scalar::Null | Scalar::Str(_) | Scalar::Bytes(_) | Scalar::Vector(_) | Scalar::List(_) => {
+                return None;
+            }
         })
     }
 }
@@ -161,6 +170,7 @@ impl fmt::Display for Scalar<'_> {
             Scalar::Bytes(bytes) => write!(f, "{} bytes", bytes.len()),
             Scalar::Timestamp(at) => write!(f, "{at}"),
             Scalar::Vector(vector) => write!(f, "a vector of {}", vector.len()),
+            Scalar::List(list) => write!(f, "a {} of {}", Kind::List(list.kind()), list.len()),
         }
     }
 }

@@ -54,6 +54,7 @@ pub struct Schema {
     /// The slots of the columns whose bytes need validation.
     bools: Vec<Slot>,
     texts: Vec<Slot>,
+    lists: Vec<Slot>,
 }
 
 impl Schema {
@@ -225,6 +226,11 @@ impl Schema {
         &self.texts
     }
 
+    /// The slots of lists.
+    pub(super) fn lists(&self) -> &[Slot] {
+        &self.lists
+    }
+
     /// The first few names of columns, for a hint.
     fn listing(&self) -> String {
         const SHOWN: usize = 12;
@@ -306,6 +312,7 @@ impl TryFrom<History> for Schema {
         let starts = starts(&in_order);
         let [bools, texts] = [Kind::Bool, Kind::Str]
             .map(|kind| slots.iter().copied().filter(|slot| slot.kind == kind).collect());
+        let lists = slots.iter().copied().filter(|slot| matches!(slot.kind, Kind::List(_))).collect();
 
         let mut schema = Schema {
             id,
@@ -324,6 +331,7 @@ impl TryFrom<History> for Schema {
             starts,
             bools,
             texts,
+            lists,
         };
 
         let ancestors = schema.history.ids.iter().filter(|ancestor| **ancestor != id);

@@ -1,7 +1,7 @@
 //! Reads JSON values without their nested contents.
 //!
 //! A whole [`Value`] may take a hundred times the memory of its text. A column holds only a scalar or a flat
-//! vector, so anything deeper is skipped while it is parsed.
+//! array, so anything deeper is skipped while it is parsed.
 
 use std::fmt;
 
@@ -27,7 +27,7 @@ impl<'de> Deserialize<'de> for Shallow {
 pub enum Depth {
     /// A scalar. An array or an object becomes an empty one.
     Scalar,
-    /// Also the scalars of an array, up to the length of the longest vector.
+    /// Also the scalars of an array, up to the length of the longest vector or list.
     Vector,
 }
 
@@ -78,7 +78,7 @@ impl<'de> Visitor<'de> for Depth {
 
         while let Some(Shallow(element)) = array.next_element()? {
             if elements.len() == MAX_VECTOR as usize {
-                return Err(de::Error::custom(format_args!("a vector has more than {MAX_VECTOR} elements")));
+                return Err(de::Error::custom(format_args!("an array has more than {MAX_VECTOR} elements")));
             }
             elements.push(element);
         }

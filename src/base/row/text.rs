@@ -9,7 +9,7 @@ use super::{
 };
 
 /// Sets column `i` from a cell: empty is null; bools are `true`, `false`, `1` or `0`; timestamps RFC 3339 or
-/// epoch numbers; bytes base64; vectors JSON arrays.
+/// epoch numbers; bytes base64; vectors and lists JSON arrays.
 pub fn set_text(builder: &mut Builder<'_>, i: usize, cell: &str) -> Result<()> {
     // For an index out of range, the builder makes the error.
     let Some(column) = builder.schema().columns().get(i) else { return builder.set(i, Scalar::Null) };
@@ -20,11 +20,11 @@ pub fn set_text(builder: &mut Builder<'_>, i: usize, cell: &str) -> Result<()> {
     match column.kind {
         Kind::Str => builder.set(i, Scalar::Str(cell)),
         Kind::Bytes => builder.set(i, Scalar::Bytes(&json::base64(column, cell.trim())?)),
-        Kind::Vector(_) => match serde_json::from_str::<Vec<Value>>(cell) {
+        Kind::Vector(_) | Kind::List(_) => match serde_json::from_str::<Vec<Value>>(cell) {
             Ok(elements) => {
-                let vector = Value::Array(elements);
-                WideIntegers::of(cell.as_bytes()).check(&column.name, column.kind, &vector)?;
-                json::set(builder, i, &vector)
+                let array = Value::Array(elements);
+                WideIntegers::of(cell.as_bytes()).check(&column.name, column.kind, &array)?;
+                json::set(builder, i, &array)
             }
             Err(_) => Err(mistyped(column, cell)),
         },

@@ -1,16 +1,17 @@
 //! Tuples: self-describing values one after another, the form of the rows of a query's result.
 //!
 //! ```text
-//! tag (1)     0 null, 1 bool, 2 i32, 3 i64, 4 f32, 5 f64, 6 str, 7 bytes, 8 timestamp, 9 vector
-//! length (4)  only for str, bytes and vector: the number of bytes that follow
-//! value       little-endian, as is the length; a timestamp is an i64 of milliseconds
+//! tag (1)     0 null, 1 bool, 2 i32, 3 i64, 4 f32, 5 f64, 6 str, 7 bytes, 8 timestamp, 9 vector, 10 list
+//! length (4)  only for str, bytes, vector and list: the number of bytes that follow
+//! value       little-endian, as is the length; a timestamp is an i64 of milliseconds;
+//!             a list is packed as in a row
 //! ```
 
 use embergrid_types::{Error, Result, Timestamp};
 
-use super::{Scalar, VectorRef};
+use super::{ListRef, Scalar, VectorRef};
 
-/// The bytes before the contents of a text, of bytes or of a vector.
+/// The bytes before the contents of a text, of bytes, of a vector or of a list.
 pub const VARIABLE_HEAD_BYTES: usize = 5;
 
 /// Appends a value, which must be shorter than 4 GiB.
@@ -27,6 +28,7 @@ pub fn push(out: &mut Vec<u8>, value: Scalar<'_>) {
         Scalar::Bytes(bytes) => push_variable(out, 7, bytes),
         Scalar::Timestamp(at) => push_fixed(out, 8, at.0.to_le_bytes()),
         Scalar::Vector(vector) => push_variable(out, 9, vector.as_le_bytes()),
+        Scalar::List(list) => push_variable(out, 10, list.as_bytes()),
     }
 }
 
@@ -73,6 +75,7 @@ fn try_take<'a>(rest: &mut &'a [u8]) -> Option<Scalar<'a>> {
         7 => Scalar::Bytes(take_variable(rest)?),
         8 => Scalar::Timestamp(Timestamp(i64::from_le_bytes(take_fixed(rest)?))),
         9 => Scalar::Vector(VectorRef::from_le_bytes(take_variable(rest)?)),
+        10 => Scalar::List(ListRef::new(take_variable(rest)?)?),
         _ => return None,
     })
 }

@@ -55,7 +55,7 @@ impl Features {
 
         let features = features_to_json(row);
         let lines = Vec::from_iter(row.features().map(|(name, value)| match value {
-            Scalar::Vector(_) => format!("{name} = {}", scalar_to_json(value)),
+            Scalar::Vector(_) | Scalar::List(_) => format!("{name} = {}", scalar_to_json(value)),
             _ => format!("{name} = {value}"),
         }));
         Ok(env.output.answer(&json!({ "entity": self.value, "features": features }), lines.join("\n"))?)

@@ -101,7 +101,9 @@ fn write_line<'a>(
             Scalar::I64(number) | Scalar::Timestamp(Timestamp(number)) => write!(out, ",{number}"),
             Scalar::F32(number) => write!(out, ",{number}"),
             Scalar::F64(number) => write!(out, ",{number}"),
-            Scalar::Bytes(_) | Scalar::Vector(_) => unreachable!("no column of a payment is of this kind"),
+            Scalar::Bytes(_) | Scalar::Vector(_) | Scalar::List(_) => {
+                unreachable!("no column of a payment is of this kind")
+            }
         }?;
     }
     writeln!(out, ",{}", payment.is_fraud)

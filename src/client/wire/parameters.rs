@@ -77,5 +77,7 @@ fn decode_value(value: v1::Value) -> Option<Parameter> {
         Kind::Bytes(bytes) => Parameter::Bytes(bytes.into()),
         Kind::TimestampMs(ms) => Parameter::Timestamp(Timestamp(ms)),
         Kind::Vector(vector) => Parameter::Vector(vector.elements),
+        Kind::IntList(list) => list.elements.into(),
+        Kind::StrList(list) => list.elements.into(),
     })
 }

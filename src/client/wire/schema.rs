@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use embergrid_base::row::{Column, History, Kind, Schema};
+use embergrid_base::row::{Column, History, Kind, ListKind, Schema};
 use embergrid_types::{Error, KeyKind, Result, SchemaId};
 
 use super::v1;
@@ -31,6 +31,8 @@ impl v1::Kind {
             v1::Kind::Bytes => Kind::Bytes,
             v1::Kind::Timestamp => Kind::Timestamp,
             v1::Kind::Vector => Kind::Vector(elements),
+            v1::Kind::IntList => Kind::List(ListKind::I64),
+            v1::Kind::StrList => Kind::List(ListKind::Str),
         })
     }
 }
@@ -53,6 +55,8 @@ impl From<&Column> for v1::Column {
             Kind::Bytes => (v1::Kind::Bytes, 0),
             Kind::Timestamp => (v1::Kind::Timestamp, 0),
             Kind::Vector(elements) => (v1::Kind::Vector, elements),
+            Kind::List(ListKind::I64) => (v1::Kind::IntList, 0),
+            Kind::List(ListKind::Str) => (v1::Kind::StrList, 0),
         };
         v1::Column {
             name: column.name.clone(),
@@ -144,6 +148,8 @@ mod tests {
             vec![
                 Column::new("amount", Kind::F64).range(0.0, None),
                 Column::new("embedding", Kind::Vector(4)).nullable(),
+                Column::new("seen", Kind::List(ListKind::I64)),
+                Column::new("tags", Kind::List(ListKind::Str)),
                 Column::score("fraud", Kind::F32),
             ],
         )

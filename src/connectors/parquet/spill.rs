@@ -10,7 +10,7 @@ use std::{
     ops::Range,
 };
 
-use embergrid_base::row::{Scalar, VectorRef};
+use embergrid_base::row::{ListRef, Scalar, VectorRef};
 use embergrid_row_files::parquet::Value;
 use embergrid_types::{Error, Result, Timestamp};
 use tempfile::SpooledTempFile;
@@ -109,6 +109,7 @@ pub(super) fn pack<'a>(values: impl Iterator<Item = Result<Value<'a>>>) -> Vec<u
             Ok(Value::Scalar(Scalar::Str(text))) => append(&mut packed, b's', text.as_bytes()),
             Ok(Value::Scalar(Scalar::Bytes(bytes))) => append(&mut packed, b'b', bytes),
             Ok(Value::Scalar(Scalar::Vector(vector))) => append(&mut packed, b'v', vector.as_le_bytes()),
+            Ok(Value::Scalar(Scalar::List(list))) => append(&mut packed, b'l', list.as_bytes()),
             Ok(Value::Text(text)) => append(&mut packed, b't', text.as_bytes()),
             Err(error) => append(&mut packed, b'!', error.message.as_bytes()),
         }
@@ -154,6 +155,7 @@ fn take<'a>(packed: &mut &'a [u8]) -> Option<Result<Value<'a>>> {
         b's' => Scalar::Str(str::from_utf8(bytes).ok()?),
         b'b' => Scalar::Bytes(bytes),
         b'v' => Scalar::Vector(VectorRef::from_le_bytes(bytes)),
+        b'l' => Scalar::List(ListRef::new(bytes)?),
         b't' => return Some(Ok(Value::Text(str::from_utf8(bytes).ok()?))),
         b'!' => return Some(Err(Error::invalid(str::from_utf8(bytes).ok()?.to_owned()))),
         b'>' => return Some(Err(too_long())),

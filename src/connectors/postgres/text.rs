@@ -109,6 +109,10 @@ pub(super) fn format(value: Scalar<'_>, is_array: bool) -> Option<String> {
             let elements = vector.iter().map(|element| element.to_string()).collect::<Vec<_>>().join(",");
             if is_array { format!("{{{elements}}}") } else { format!("[{elements}]") }
         }
+        Scalar::List(_) => {
+            let json = embergrid_base::row::scalar_to_json(value).to_string();
+            if is_array { format!("{{{}}}", &json[1..json.len() - 1]) } else { json }
+        }
     })
 }
 

@@ -147,7 +147,7 @@ impl Element<'_> {
             Kind::Bool | Kind::I32 | Kind::I64 => true,
             Kind::F32 | Kind::F64 | Kind::Timestamp => self.kind != ElementKind::Str,
             Kind::Str => self.kind == ElementKind::Str,
-            Kind::Bytes | Kind::Vector(_) => false,
+            Kind::Bytes | Kind::Vector(_) | Kind::List(_) => false,
         }
     }
 

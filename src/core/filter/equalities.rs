@@ -106,6 +106,6 @@ fn hash_value(value: &Value<'_>, seed: u64) -> Option<u64> {
         Value::Int(number) => hash(&number.to_le_bytes()),
         Value::Str(text) => hash(text.as_bytes()),
         Value::Bytes(bytes) => hash(bytes),
-        Value::Float(_) | Value::Timestamp(_) | Value::Vector(_) => None,
+        Value::Float(_) | Value::Timestamp(_) | Value::Vector(_) | Value::List(_) => None,
     }
 }

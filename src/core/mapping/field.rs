@@ -191,7 +191,9 @@ fn set_scalar(builder: &mut Builder<'_>, index: usize, kind: Kind, value: Scalar
         (Kind::Str, Scalar::Bytes(bytes)) => {
             builder.set(index, str::from_utf8(bytes).map_or(value, Scalar::Str))
         }
-        (Kind::Str, Scalar::Vector(_)) => builder.set(index, Scalar::Str(&scalar_to_json(value).to_string())),
+        (Kind::Str, Scalar::Vector(_) | Scalar::List(_)) => {
+            builder.set(index, Scalar::Str(&scalar_to_json(value).to_string()))
+        }
         // Data frames write NaN for a missing text.
         (Kind::Str, _) if value.as_f64().is_some_and(f64::is_nan) => builder.set(index, Scalar::Null),
         (Kind::Str, _) => builder.set(index, Scalar::Str(&value.to_string())),

@@ -205,8 +205,8 @@ pub(super) fn push_key(key: &mut Vec<u8>, value: Value<'_>, direction: Direction
 
     let start = key.len();
     match &value {
-        // The compiler rejects a sort by vectors.
-        Value::Null | Value::Vector(_) => {}
+        // The compiler rejects a sort by vectors or lists.
+        Value::Null | Value::Vector(_) | Value::List(_) => {}
         Value::Bool(flag) => key.push(u8::from(*flag)),
         // With the sign bit flipped, negative numbers sort before positive ones as unsigned bytes.
         Value::Int(number) => key.extend((number ^ i64::MIN).to_be_bytes()),

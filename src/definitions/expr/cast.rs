@@ -112,7 +112,7 @@ impl Target {
     pub(super) fn takes(self, from: Type) -> bool {
         match from {
             Type::Null | Type::Unknown => true,
-            Type::Vector(_) => false,
+            Type::Vector(_) | Type::List(_) => false,
             Type::Bytes => self == Target::Str,
             Type::Timestamp | Type::Local => {
                 matches!(self, Target::Int { .. } | Target::Str | Target::Time(_))
@@ -249,7 +249,7 @@ fn to_text(value: Value<'_>, from: Type) -> Result<Cow<'_, str>, Fault> {
                 _ => format!("{} {}+00", utc.date(), utc.time()),
             }))
         }
-        Value::Null | Value::Vector(_) => Err(Fault::Cast("text")),
+        Value::Null | Value::Vector(_) | Value::List(_) => Err(Fault::Cast("text")),
     }
 }
 

@@ -6,7 +6,7 @@
 
 use std::{borrow::Cow, fmt};
 
-use embergrid_base::row::{Kind, Scalar, VectorRef};
+use embergrid_base::row::{Kind, ListKind, ListRef, Scalar, VectorRef};
 use embergrid_types::{KeyKind, KeyRef, Timestamp, to_hex};
 
 /// The result of an expression, borrowed from the row, the key or the expression where possible.
@@ -28,6 +28,8 @@ pub enum Value<'a> {
     Timestamp(Timestamp),
     /// A vector: the little-endian bytes of its elements.
     Vector(Cow<'a, [u8]>),
+    /// A list of integers or of texts, in the packed form of [`ListRef`].
+    List(Cow<'a, [u8]>),
 }
 
 impl<'a> Value<'a> {
@@ -43,6 +45,7 @@ impl<'a> Value<'a> {
             Value::Bytes(bytes) => Scalar::Bytes(bytes),
             Value::Timestamp(time) => Scalar::Timestamp(*time),
             Value::Vector(vector) => Scalar::Vector(VectorRef::from_le_bytes(vector)),
+            Value::List(list) => Scalar::List(ListRef::trusted(list)),
         }
     }
 
@@ -65,11 +68,11 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// The length of a text, of bytes or of a vector, in bytes. It is 0 for all other values.
+    /// The length of a text, of bytes, of a vector or of a list, in bytes. It is 0 for all other values.
     pub(super) fn heap_bytes(&self) -> usize {
         match self {
             Value::Str(text) => text.len(),
-            Value::Bytes(bytes) | Value::Vector(bytes) => bytes.len(),
+            Value::Bytes(bytes) | Value::Vector(bytes) | Value::List(bytes) => bytes.len(),
             _ => 0,
         }
     }
@@ -98,6 +101,7 @@ impl<'a> Value<'a> {
             Value::Bytes(bytes) => Value::Bytes(bytes.into_owned().into()),
             Value::Timestamp(time) => Value::Timestamp(time),
             Value::Vector(vector) => Value::Vector(vector.into_owned().into()),
+            Value::List(list) => Value::List(list.into_owned().into()),
         }
     }
 
@@ -112,6 +116,7 @@ impl<'a> Value<'a> {
             Value::Float(value) => Value::Float(*value),
             Value::Timestamp(time) => Value::Timestamp(*time),
             Value::Vector(vector) => Value::Vector(Cow::Borrowed(vector)),
+            Value::List(list) => Value::List(Cow::Borrowed(list)),
         }
     }
 }
@@ -129,6 +134,7 @@ impl<'a> From<Scalar<'a>> for Value<'a> {
             Scalar::Bytes(bytes) => Value::Bytes(bytes.into()),
             Scalar::Timestamp(time) => Value::Timestamp(time),
             Scalar::Vector(vector) => Value::Vector(vector.as_le_bytes().into()),
+            Scalar::List(list) => Value::List(list.as_bytes().into()),
         }
     }
 }
@@ -166,6 +172,7 @@ pub(super) enum Type {
     Date,
     /// A vector of this many `f32` elements.
     Vector(u32),
+    List(ListKind),
     /// A field of a connector's [record](super::record), before its context demands a type.
     Unknown,
     /// A number from such a field: an exact integer if it is whole, and otherwise a float. Its division keeps
@@ -184,6 +191,7 @@ impl Type {
             Kind::Bytes => Type::Bytes,
             Kind::Timestamp => Type::Timestamp,
             Kind::Vector(len) => Type::Vector(len),
+            Kind::List(kind) => Type::List(kind),
         }
     }
 
@@ -216,6 +224,7 @@ impl Type {
             Type::Bytes => Kind::Bytes,
             Type::Timestamp | Type::Local | Type::Date => Kind::Timestamp,
             Type::Vector(len) => Kind::Vector(len),
+            Type::List(kind) => Kind::List(kind),
         })
     }
 
@@ -299,6 +308,8 @@ impl fmt::Display for Type {
             Type::Timestamp | Type::Local => "timestamp",
             Type::Date => "date",
             Type::Vector(_) => "vector",
+            Type::List(ListKind::I64) => "list<i64>",
+            Type::List(ListKind::Str) => "list<str>",
             Type::Unknown => "field",
             Type::Number => "number",
         })

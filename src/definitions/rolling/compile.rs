@@ -96,7 +96,7 @@ fn aggregate_kind(aggregate: Aggregate, value: &Expr) -> Result<Kind> {
     let misfit =
         || Error::invalid(format!("`{aggregate}` does not take `{}`, which is {kind}", value.text()));
     match (aggregate, kind) {
-        (_, Kind::Vector(_)) => Err(misfit()),
+        (_, Kind::Vector(_) | Kind::List(_)) => Err(misfit()),
         (Aggregate::Count | Aggregate::Distinct, _) => Ok(Kind::I64),
         (Aggregate::Unseen, _) => Ok(Kind::Bool),
         (Aggregate::First | Aggregate::Last, _) | (Aggregate::Min | Aggregate::Max, Kind::Timestamp) => {

@@ -8,7 +8,7 @@
 
 use std::cmp::Ordering;
 
-use embergrid_base::row::{Kind, Scalar, VectorRef};
+use embergrid_base::row::{Kind, ListRef, Scalar, VectorRef};
 use embergrid_types::Timestamp;
 
 use super::{
@@ -28,6 +28,7 @@ pub(super) fn pack<T>(value: Scalar<'_>, with: impl FnOnce(Option<&[u8]>) -> T) 
         Scalar::F64(number) if !number.is_nan() => with(Some(&(number + 0.0).to_le_bytes())),
         Scalar::Str(text) => with(Some(text.as_bytes())),
         Scalar::Bytes(bytes) => with(Some(bytes)),
+        Scalar::List(list) => with(Some(list.as_bytes())),
         // Expressions widen their numbers to 64 bits.
         Scalar::Null | Scalar::Vector(_) | Scalar::F64(_) | Scalar::I32(_) | Scalar::F32(_) => with(None),
     }
@@ -43,6 +44,7 @@ pub(super) fn unpack(bytes: &[u8], kind: Kind) -> Option<Scalar<'_>> {
         Kind::Str => Scalar::Str(std::str::from_utf8(bytes).ok()?),
         Kind::Bytes => Scalar::Bytes(bytes),
         Kind::Vector(_) => Scalar::Vector(VectorRef::from_le_bytes(bytes)),
+        Kind::List(_) => Scalar::List(ListRef::trusted(bytes)),
     })
 }
 

@@ -32,7 +32,7 @@ pub(super) fn decode(mut bytes: &[u8]) -> Result<ValueRef<'_>> {
     }
 }
 
-/// A timestamp becomes its milliseconds, and a vector an array.
+/// A timestamp becomes its milliseconds, and a vector or a list an array.
 pub(super) fn from_scalar(value: Scalar<'_>) -> ValueRef<'_> {
     match value {
         Scalar::Null => ValueRef::Nil,
@@ -45,6 +45,7 @@ pub(super) fn from_scalar(value: Scalar<'_>) -> ValueRef<'_> {
         Scalar::Bytes(bytes) => bytes.into(),
         Scalar::Timestamp(at) => at.0.into(),
         Scalar::Vector(vector) => ValueRef::Array(vector.iter().map(ValueRef::F32).collect()),
+        Scalar::List(list) => ValueRef::Array(list.iter().map(from_scalar).collect()),
     }
 }
 

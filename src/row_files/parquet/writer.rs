@@ -154,6 +154,7 @@ impl Buffer {
             Scalar::F64(value) => values.doubles.push(value),
             Scalar::Str(text) => values.binaries.push(binary(text.as_bytes())),
             Scalar::Bytes(value) => values.binaries.push(binary(value)),
+            Scalar::List(_) => return Err(failed(format_args!("lists are not supported"))),
             Scalar::Vector(vector) => {
                 // Each element has the definition level 2; all but the first have the repetition level 1.
                 self.definition.pop();
@@ -193,6 +194,7 @@ fn field(name: &str, kind: Kind) -> std::result::Result<Type, ParquetError> {
         Kind::Bytes => (Physical::BYTE_ARRAY, None),
         Kind::Timestamp => (Physical::INT64, Some(LogicalType::timestamp(true, TimeUnit::MILLIS))),
         Kind::Vector(_) => return list_of_floats(name),
+        Kind::List(_) => return Err(ParquetError::NYI("lists".to_owned())),
     };
     Type::primitive_type_builder(name, physical)
         .with_repetition(Repetition::OPTIONAL)

@@ -87,8 +87,10 @@ impl LabelChange {
 
         let schema = map.schema().ok_or_else(|| Error::internal("a plain map has a label"))?;
         let at = schema.require(&label)?;
-        if matches!(schema.columns()[at].kind, Kind::Vector(_)) {
-            return Err(Error::invalid("a label that is a vector cannot be compared").hint(BY_UPDATE));
+        if matches!(schema.columns()[at].kind, Kind::Vector(_) | Kind::List(_)) {
+            return Err(
+                Error::invalid("a label that is a vector or a list cannot be compared").hint(BY_UPDATE)
+            );
         }
 
         let value = as_stored(schema, at, &value)?;

@@ -7,7 +7,7 @@
 use std::{borrow::Cow, collections::HashMap};
 
 use bytes::Bytes;
-use embergrid_base::row::{Builder, RowRef, Scalar, Schema, VectorRef};
+use embergrid_base::row::{Builder, ListBuf, ListKind, RowRef, Scalar, Schema, VectorRef};
 use embergrid_client::wire::v1::{self, key::Payload, row::Form, value::Kind};
 use embergrid_core::{
     feed::{EventKind, EventKinds},
@@ -71,6 +71,7 @@ fn pack(schema: &Schema, writable: &[usize], values: &HashMap<String, v1::Value>
     for (name, value) in values {
         let column = schema.require(name)?;
         let vector;
+        let list;
         let scalar = match value.kind.as_ref() {
             // A missing kind is not taken for null: it may be one that only newer clients know.
             None => {
@@ -90,10 +91,23 @@ fn pack(schema: &Schema, writable: &[usize], values: &HashMap<String, v1::Value>
                     elements.elements.iter().flat_map(|element| element.to_le_bytes()).collect::<Vec<u8>>();
                 Scalar::Vector(VectorRef::from_le_bytes(&vector))
             }
+            Some(Kind::IntList(given)) => {
+                list = list_of(name, ListKind::I64, given.elements.iter().copied().map(Scalar::I64))?;
+                list.scalar()
+            }
+            Some(Kind::StrList(given)) => {
+                list = list_of(name, ListKind::Str, given.elements.iter().map(|text| Scalar::Str(text)))?;
+                list.scalar()
+            }
         };
         builder.set(column, scalar)?;
     }
     Ok(builder.finish()?.into())
+}
+
+/// Packs the elements that a request has for the list column `name`.
+fn list_of<'e>(name: &str, kind: ListKind, elements: impl Iterator<Item = Scalar<'e>>) -> Result<ListBuf> {
+    ListBuf::of(kind, elements).map_err(|error| error.within(format_args!("the column `{name}`")))
 }
 
 /// Decodes the epoch milliseconds of the field or column `name`.
@@ -169,6 +183,12 @@ fn wire_value(scalar: Scalar<'_>) -> v1::Value {
         Scalar::Bytes(bytes) => Kind::Bytes(Bytes::copy_from_slice(bytes)),
         Scalar::Timestamp(at) => Kind::TimestampMs(at.0),
         Scalar::Vector(vector) => Kind::Vector(v1::Vector { elements: vector.iter().collect() }),
+        Scalar::List(list) => match list.kind() {
+            ListKind::I64 => Kind::IntList(v1::IntList { elements: list.integers().collect() }),
+            ListKind::Str => {
+                Kind::StrList(v1::StrList { elements: list.texts().map(str::to_owned).collect() })
+            }
+        },
     };
     v1::Value { kind: Some(kind) }
 }

@@ -228,6 +228,7 @@ impl Fingerprinter {
                 Scalar::Str(text) => self.bytes(text),
                 Scalar::Bytes(bytes) => self.bytes(bytes),
                 Scalar::Vector(vector) => self.bytes(vector.as_le_bytes()),
+                Scalar::List(list) => self.bytes(list.as_bytes()),
             }
             .bytes(name);
         }

@@ -110,7 +110,7 @@ impl ReplyEncoder {
                 Scalar::Str(value) => this.bytes(field::VALUE_STR, value.as_bytes()),
                 Scalar::Vector(value) => this.bytes(field::VALUE_VECTOR, value.as_le_bytes()),
                 // No score column holds these.
-                Scalar::Null | Scalar::Bytes(_) | Scalar::Timestamp(_) => {}
+                Scalar::Null | Scalar::Bytes(_) | Scalar::Timestamp(_) | Scalar::List(_) => {}
             }
         });
     }

@@ -297,5 +297,6 @@ fn scalar(value: Scalar<'_>) -> Json {
         Scalar::Bytes(octets) => json!({ "octets": octets }),
         Scalar::Timestamp(time) => json!({ "millis": time.0 }),
         Scalar::Vector(vector) => vector.iter().map(|element| scalar(Scalar::F32(element))).collect(),
+        Scalar::List(list) => list.iter().map(scalar).collect(),
     }
 }

@@ -170,6 +170,7 @@ impl From<Scalar<'_>> for Parameter {
             Scalar::Bytes(bytes) => Parameter::Bytes(bytes.to_vec()),
             Scalar::Timestamp(at) => at.into(),
             Scalar::Vector(vector) => Parameter::Vector(vector.iter().collect()),
+            Scalar::List(list) => Parameter::List(list.iter().map(Parameter::from).collect()),
         }
     }
 }

@@ -1,11 +1,14 @@
 //! The serde serializer for one field of a struct that is packed as a row. It sets the field's column from a
-//! scalar, or from a sequence if the column holds a vector or bytes. Other nested values are rejected.
+//! scalar, or from a sequence if the column holds a vector, a list or bytes. Other nested values are
+//! rejected.
 
 use embergrid_types::{Error, Timestamp};
 use serde::ser::{self, Impossible, Serialize, SerializeSeq, SerializeTuple, SerializeTupleStruct};
 
 use super::{Done, Rejection, leaf::Leaf};
-use crate::row::{Builder, Column, Kind, Scalar, VectorRef, check_rounding, convert, convert::narrow};
+use crate::row::{
+    Builder, Column, Kind, ListBuf, Scalar, VectorRef, check_rounding, convert, convert::narrow,
+};
 
 /// Sets one column.
 pub(super) struct Cell<'b, 's> {
@@ -143,7 +146,11 @@ impl<'b, 's> ser::Serializer for Cell<'b, 's> {
     }
 
     fn serialize_seq(self, _: Option<usize>) -> Done<Elements<'b, 's>> {
-        Ok(Elements { cell: self, bytes: Vec::new() })
+        let list = match self.column().map(|column| column.kind) {
+            Some(Kind::List(kind)) => Some(ListBuf::new(kind)),
+            _ => None,
+        };
+        Ok(Elements { cell: self, bytes: Vec::new(), list })
     }
 
     fn serialize_tuple(self, len: usize) -> Done<Elements<'b, 's>> {
@@ -163,15 +170,21 @@ impl<'b, 's> ser::Serializer for Cell<'b, 's> {
     }
 }
 
-/// A sequence: the elements of a vector, or bytes.
+/// A sequence: the elements of a vector or a list, or bytes.
 pub(super) struct Elements<'b, 's> {
     cell: Cell<'b, 's>,
     bytes: Vec<u8>,
+    /// Takes the place of `bytes` if the column is a list.
+    list: Option<ListBuf>,
 }
 
 impl Elements<'_, '_> {
     fn push<T: Serialize + ?Sized>(&mut self, value: &T) -> Done {
         let Some(column) = self.cell.column() else { return Err(no_scalar(&self.cell)) };
+        if let Some(list) = &mut self.list {
+            return push_to_list(list, column, value).map_err(Rejection);
+        }
+
         // The index of this element in a vector of `f32`, for errors.
         let at = self.bytes.len() / 4;
 
@@ -184,6 +197,7 @@ impl Elements<'_, '_> {
                 let name = format_args!("{}[{at}]", column.name);
                 check_rounding(name, column.kind, integer, integer as f64).map(|()| integer as f32)
             }
+            (Kind::Vector(_), Leaf::Bool(flag)) => Ok(f32::from(flag)),
             (Kind::Vector(_), Leaf::Float(number)) => narrow(number).ok_or_else(|| {
                 Error::invalid(format!(
                     "the column `{}[{at}]` does not fit a 32-bit float: {number:e}",
@@ -198,11 +212,32 @@ impl Elements<'_, '_> {
     }
 
     fn finish(self) -> Done {
+        if let Some(list) = &self.list {
+            return self.cell.set(list.scalar());
+        }
         match self.cell.column().map(|column| column.kind) {
             Some(Kind::Bytes) => self.cell.set(Scalar::Bytes(&self.bytes)),
             _ => self.cell.set(Scalar::Vector(VectorRef::from_le_bytes(&self.bytes))),
         }
     }
+}
+
+/// Appends `value` to the list of `column`.
+fn push_to_list<T: Serialize + ?Sized>(list: &mut ListBuf, column: &Column, value: &T) -> Result<(), Error> {
+    let in_column = |error: Error| error.within(format_args!("the column `{}`", column.name));
+    let leaf = Leaf::of(value)
+        .map_err(|_| in_column(Error::invalid("an element of the list is null or a nested value")))?;
+
+    let element = match &leaf {
+        Leaf::Text(text) => Scalar::Str(text),
+        Leaf::Integer(integer) => match i64::try_from(*integer) {
+            Ok(integer) => Scalar::I64(integer),
+            Err(_) => convert::unsigned(column, *integer as u64)?,
+        },
+        Leaf::Float(number) => Scalar::F64(*number),
+        Leaf::Bool(flag) => Scalar::Bool(*flag),
+    };
+    list.push(element).map_err(in_column)
 }
 
 impl SerializeSeq for Elements<'_, '_> {

@@ -1,5 +1,5 @@
 //! A serde serializer that captures one text or number. Packing a row uses it for the values that are not
-//! columns themselves, such as the keys of a map and the elements of a vector.
+//! columns themselves, such as the keys of a map and the elements of a vector or a list.
 
 use embergrid_types::Error;
 use serde::ser::{self, Impossible, Serialize};
@@ -12,6 +12,7 @@ pub(super) enum Leaf {
     /// Of up to 64 bits, signed or not.
     Integer(i128),
     Float(f64),
+    Bool(bool),
 }
 
 impl Leaf {
@@ -40,7 +41,7 @@ impl ser::Serializer for Plain {
     type SerializeStructVariant = Impossible<Leaf, Rejection>;
 
     fn serialize_bool(self, value: bool) -> Done<Leaf> {
-        Ok(Leaf::Float(u8::from(value).into()))
+        Ok(Leaf::Bool(value))
     }
 
     fn serialize_i8(self, value: i8) -> Done<Leaf> {

@@ -7,7 +7,7 @@
 //! A row of the map is identified by its key together with its *affinity*, if the map has one: a column, such
 //! as the card of a payment, that chooses the row's partition of the grid.
 
-use embergrid_base::row::{Kind, RowRef, Scalar};
+use embergrid_base::row::{Kind, ListKind, RowRef, Scalar};
 use embergrid_catalog::Map;
 use embergrid_core::store::Record;
 use embergrid_types::{Error, Key, KeyKind, KeyRef, Result};
@@ -206,6 +206,8 @@ pub(super) fn type_name(kind: Kind) -> &'static str {
         Kind::Bytes => "bytea",
         Kind::Timestamp => "timestamptz",
         Kind::Vector(_) => "real[]",
+        Kind::List(ListKind::I64) => "bigint[]",
+        Kind::List(ListKind::Str) => "text[]",
     }
 }
 

@@ -43,7 +43,7 @@ impl Class {
             Some(Kind::I32 | Kind::I64) => Class::Int,
             Some(Kind::Timestamp) => Class::Timestamp,
             Some(Kind::F32 | Kind::F64) => Class::Float,
-            Some(Kind::Str | Kind::Bytes | Kind::Vector(_)) => Class::Text,
+            Some(Kind::Str | Kind::Bytes | Kind::Vector(_) | Kind::List(_)) => Class::Text,
         }
     }
 
