@@ -49,6 +49,11 @@ FEATURES = {
         7 * DAY,
         "sqrt(max(0, sum(b.amount * b.amount) - sum(b.amount) * avg(b.amount)) / (count(b.amount) - 1)) {}",
     ),
+    "last_3": (
+        "agg = 'sum', of = 'amount', events = 3",
+        7 * DAY,
+        "total(amount) FROM (SELECT b.amount {} ORDER BY b.time DESC, b.__created DESC LIMIT 3)",
+    ),
     # These two are added to the map when half of the rows are there. The backfill gives what would have been served.
     "highest": ("agg = 'max', of = 'amount'", 7 * DAY, "max(b.amount) {}"),
     "new_shop": ("agg = 'unseen', of = 'shop'", 90 * DAY, "count(*) = 0 {} AND b.shop = a.shop"),

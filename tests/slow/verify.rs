@@ -40,6 +40,7 @@ features = [
   { name = "previous", agg = "last", of = "merchant", over = "1d" },
   { name = "amounts", agg = "sequence", of = ["amount"], n = 3, over = "1d" },
   { name = "is_new_merchant", agg = "unseen", of = "merchant", over = "6h" },
+  { name = "third_last", agg = "first", of = "merchant", events = 3, over = "1d" },
 ]
 [context]
 deadline_ms = 60000
@@ -49,6 +50,7 @@ features = [
   { name = "sales", agg = "sum", of = "amount", over = ["1h", "6h"] },
   { name = "largest", agg = "max", of = "amount", over = "6h" },
   { name = "cards", agg = "distinct", of = "card", over = "1h" },
+  { name = "usual", agg = "mean", of = "amount", events = 10, over = "1d" },
 ]
 [[context.windows]]
 entity = "merchant"

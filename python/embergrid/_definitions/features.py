@@ -17,6 +17,8 @@ class Feature(Definition):
         over: The window, such as `"24h"`. A list gives a column for each window, with its length appended to the name:
             `count_1h`, `count_7d`. A `timedelta` is spelled in its largest whole unit, so one day is `1d`.
         where: A SQL condition that selects the events. By default, all events count.
+        events: Limits the window to this many of its newest events, at most `Rolling.keep`. An event whose value is
+            null is one of them. `Sequence` has `n` instead.
     """
 
     _TAG_KEY = "agg"
@@ -25,6 +27,7 @@ class Feature(Definition):
     _: KW_ONLY
     over: Duration | abc.Sequence[Duration]
     where: str | None = None
+    events: int | None = None
 
 
 class Count(Feature):

@@ -50,6 +50,10 @@ pub struct FeatureSpec {
     /// The length of the sliding window, such as `1h`. A list creates one column per window, such as
     /// `count_1h` and `count_7d`.
     pub over: Windows,
+    /// Limits the window to this many of its newest events, up to `keep`. Only events that satisfy `where`
+    /// count, but those with a null value do.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub events: Option<i64>,
 }
 
 /// The values of a feature.
@@ -85,6 +89,7 @@ impl FeatureSpec {
             half_life: None,
             condition: feature.condition.clone(),
             over: Windows::One(duration::format(feature.window_ms)),
+            events: feature.events.map(i64::from),
         };
 
         match feature.arguments {
@@ -111,8 +116,8 @@ impl FeatureSpec {
     }
 
     /// Checks the spec, and adds one feature for each of its windows to `features`. `keep` is the map's
-    /// `rolling.keep`, which limits the length of a sequence. `what` describes the `features` in the error
-    /// for too many.
+    /// `rolling.keep`, which limits `events` and the length of a sequence. `what` describes the `features` in
+    /// the error for too many.
     pub(super) fn expand(
         &self,
         schema: &Schema,
@@ -129,6 +134,7 @@ impl FeatureSpec {
         }
         let arguments = self.arguments(of.len(), keep)?;
         let windows = self.windows()?;
+        let events = self.events(keep)?;
 
         if features.len() + windows.len() > MAX_FEATURES {
             return Err(Error::invalid(format!("a map has at most {MAX_FEATURES} {what}")));
@@ -157,6 +163,7 @@ impl FeatureSpec {
                 of: of.to_vec(),
                 condition: self.condition.clone(),
                 window_ms,
+                events,
                 is_retired: false,
                 revived_at: None,
                 dropped_level: None,
@@ -195,6 +202,15 @@ impl FeatureSpec {
         }
     }
 
+    fn events(&self, keep: u32) -> Result<Option<u32>> {
+        let Some(events) = self.events else { return Ok(None) };
+        if self.agg == Aggregate::Sequence {
+            return Err(Error::invalid("`sequence` takes no `events`")
+                .hint("remove it: `n` is the number of a sequence's events"));
+        }
+        check_kept("events", events, keep).map(Some)
+    }
+
     /// Checks the keys that only some aggregates take. `values` is the number of expressions under `of`.
     fn arguments(&self, values: usize, keep: u32) -> Result<Arguments> {
         use Aggregate::{Count, Mean, Quantile, Sequence, Sum};
@@ -223,15 +239,23 @@ impl FeatureSpec {
     }
 }
 
+/// Checks the value of `key`, a number of events that have to be kept one by one.
+fn check_kept(key: &str, events: i64, keep: u32) -> Result<u32> {
+    match u32::try_from(events) {
+        Ok(events) if (1..=keep).contains(&events) => Ok(events),
+        _ => {
+            Err(Error::invalid(format!("`{key}` is {events}, but must be from 1 to `keep`, which is {keep}"))
+                .hint("for more events, raise `keep` under [rolling]"))
+        }
+    }
+}
+
 /// Checks the length of a sequence, whose `n` events of `values` elements each must fit into one vector.
 fn check_n(n: Option<i64>, values: usize, keep: u32) -> Result<u32> {
     let n = n.ok_or_else(|| {
         Error::invalid("`sequence` needs `n`, the number of its events").hint("write for example `n = 15`")
     })?;
-    let n = u32::try_from(n).ok().filter(|n| (1..=keep).contains(n)).ok_or_else(|| {
-        Error::invalid(format!("`n` is {n}, but must be from 1 to `keep`, which is {keep}"))
-            .hint("for a longer sequence, raise `keep` under [rolling]")
-    })?;
+    let n = check_kept("n", n, keep)?;
 
     match n as usize * values {
         elements if elements <= MAX_VECTOR as usize => Ok(n),

@@ -78,6 +78,8 @@ pub struct Feature {
     pub condition: Option<String>,
     /// The length of the window, in milliseconds.
     pub window_ms: i64,
+    /// The number of the window's newest events that are aggregated; all if none.
+    pub events: Option<u32>,
     /// Whether it is no longer computed. Its column stays.
     #[serde(default)]
     pub is_retired: bool,

@@ -12,11 +12,11 @@ use embergrid_types::{Error, Result};
 use super::{
     Plan, Tag,
     event::MAX_SAMPLE_BYTES,
-    layout::{Series, SeriesKind},
+    layout::{SampleKind, Series, SeriesKind},
     ledger,
     numbers::{Summary, TILED_TOGETHER},
     plan::SeriesPlan,
-    sequence,
+    recent,
     set::{EXACT_VALUES, HASH_BYTES, MAX_OCCURRENCES},
     timeline::Timeline,
 };
@@ -93,10 +93,18 @@ fn max_bytes(series: &Series, plan: &SeriesPlan, lateness_ms: i64, entities: usi
         SeriesKind::First => values_bytes(reach_ms),
         // No window ends further back than the lateness.
         SeriesKind::Last => values_bytes(lateness_ms),
-        SeriesKind::Sequence { n } => {
+        SeriesKind::Recent { n, sample } => {
+            // A hash and a value end with a flag for null.
+            let sample_bytes = match sample {
+                SampleKind::Number => size_of::<f64>(),
+                SampleKind::Hash => HASH_BYTES + 1,
+                SampleKind::Value => value_bytes + 1,
+                SampleKind::Elements => plan.of.len() * size_of::<f32>(),
+            };
+
             // The length of an event takes up to two bytes, and the marker of a gap less than one more event.
-            let event_bytes = time_bytes + 2 + provenance + feature.kind.fixed_bytes().unwrap_or(0) / n;
-            (sequence::max_events(&timeline, n) + 1) * event_bytes
+            let event_bytes = time_bytes + 2 + provenance + sample_bytes;
+            (recent::max_events(&timeline, n as usize) + 1) * event_bytes
         }
         SeriesKind::Set => {
             // Within the lateness, a value keeps up to two occurrences for each length of the shortest

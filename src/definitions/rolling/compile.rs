@@ -20,7 +20,7 @@ use embergrid_types::{Error, KeyKind, Result, SchemaId, cold_sort_by_key};
 
 use super::{
     EntityKind, Layout, Plan,
-    layout::{Series, SeriesKind},
+    layout::{SampleKind, Series, SeriesKind},
     plan::{FeaturePlan, SeriesPlan},
     provenance::{provenance_of, was_added_traced},
     timeline::EXACT_RECENT_EVENTS,
@@ -112,9 +112,18 @@ fn aggregate_kind(aggregate: Aggregate, value: &Expr) -> Result<Kind> {
 
 /// The kind of series that a feature needs.
 fn series_kind(feature: &Feature) -> SeriesKind {
+    if let Some(n) = feature.events {
+        let sample = match feature.aggregate {
+            Aggregate::Distinct | Aggregate::Unseen => SampleKind::Hash,
+            Aggregate::First | Aggregate::Last => SampleKind::Value,
+            _ => SampleKind::Number,
+        };
+        return SeriesKind::Recent { n, sample };
+    }
+
     match (feature.aggregate, feature.arguments) {
         (_, Arguments::HalfLife(half_life_ms)) => SeriesKind::Decayed { half_life_ms },
-        (_, Arguments::Sequence { n, .. }) => SeriesKind::Sequence { n: n as usize },
+        (_, Arguments::Sequence { n, .. }) => SeriesKind::Recent { n, sample: SampleKind::Elements },
         (Aggregate::Count, _) if feature.of.is_empty() => SeriesKind::Times,
         (Aggregate::Distinct | Aggregate::Unseen, _) => SeriesKind::Set,
         (Aggregate::First, _) => SeriesKind::First,
@@ -130,7 +139,9 @@ fn series_keep(kind: SeriesKind, features: &[Located<'_>], keep: u32) -> usize {
         // texts would make the window state too large.
         SeriesKind::Last => DEFAULT_KEEP as usize,
         // The quantile of a late event reads `keep` events before those that have overtaken it.
-        _ if features.iter().any(|located| located.feature.aggregate == Aggregate::Quantile) => {
+        SeriesKind::Numbers
+            if features.iter().any(|located| located.feature.aggregate == Aggregate::Quantile) =>
+        {
             keep as usize + EXACT_RECENT_EVENTS
         }
         _ => keep as usize,
@@ -192,13 +203,16 @@ impl Plan {
         self
     }
 
-    /// Adapts the plan to events that other partitions deliver. Those arrive in any order, so `first`, `last`
-    /// and `sequence` sort the events of one time by value. That gives the same result live as in a replay.
+    /// Adapts the plan to events that other partitions deliver. Those arrive in any order, so the series whose
+    /// results depend on the order sort the events of one time by value. That gives the same result live as in
+    /// a replay.
     #[must_use]
     pub(crate) fn over_deliveries(mut self) -> Plan {
         for (series, plan) in Arc::make_mut(&mut self.layout).series.iter_mut().zip(&self.series) {
             series.sorts_ties_as = match series.kind {
-                SeriesKind::First | SeriesKind::Last | SeriesKind::Sequence { .. } => {
+                SeriesKind::Recent { sample: SampleKind::Number, .. } => Some(Kind::F64),
+                SeriesKind::Recent { sample: SampleKind::Hash, .. } => Some(Kind::Bytes),
+                SeriesKind::First | SeriesKind::Last | SeriesKind::Recent { .. } => {
                     plan.features.first().map(|feature| feature.kind)
                 }
                 _ => None,

@@ -34,10 +34,19 @@ pub(super) fn read(
         let events = numbers::events(timeline).map(|(time, number)| Tile::of(time, number));
         events.chain(numbers::tiles(timeline)).filter(|part| window.contains(part.last))
     };
+    Some(self::aggregate(aggregate, half_life_ms, parts, window.until))
+}
 
+/// The decayed aggregate of the tiles that `parts` lists, as of the time `until`.
+pub(super) fn aggregate<I: Iterator<Item = Tile>>(
+    aggregate: Aggregate,
+    half_life_ms: i64,
+    parts: impl Fn() -> I,
+    until: i64,
+) -> Scalar<'static> {
     // Sum with weights relative to the newest event. These add up to at least 1, so the mean is defined even
     // if the events are so old that their weights at the window's end underflow to 0.
-    let newest = parts().map(|part| part.last).max().unwrap_or(window.until);
+    let newest = parts().map(|part| part.last).max().unwrap_or(until);
     let mut count = 0.0;
     let mut sum = 0.0;
     for part in parts() {
@@ -46,13 +55,13 @@ pub(super) fn read(
         sum += weighted.sum;
     }
 
-    let as_of_end = |total: f64| Scalar::F64(scale(total, weight(window.until - newest, half_life_ms)));
-    Some(match aggregate {
+    let as_of_end = |total: f64| Scalar::F64(scale(total, weight(until - newest, half_life_ms)));
+    match aggregate {
         Aggregate::Mean if count == 0.0 => Scalar::Null,
         Aggregate::Mean => Scalar::F64(sum / count),
         Aggregate::Sum => as_of_end(sum),
         _ => as_of_end(count),
-    })
+    }
 }
 
 /// Multiplies a number by a weight. An infinite number stays infinite, where a weight that has underflowed to

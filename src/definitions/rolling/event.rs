@@ -17,6 +17,7 @@
 //!                   or, for a sample of any length, 255, its length (LEB128) and the sample
 //! ```
 
+use embergrid_types::Error;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -129,6 +130,13 @@ impl<'a> Event<'a> {
             head => rest.split_off(..usize::from(head.checked_sub(1)?)),
         })
     }
+}
+
+/// The error for a value of the expression `of` that is longer than [`MAX_SAMPLE_BYTES`].
+#[cold]
+pub(super) fn too_long(of: &str, bytes: usize) -> Error {
+    Error::invalid(format!("in `{of}` a value has {bytes} bytes"))
+        .hint(format!("`first` and `last` keep values of up to {MAX_SAMPLE_BYTES} bytes"))
 }
 
 /// Appends the sample of the next series. `None` makes that series skip the event.

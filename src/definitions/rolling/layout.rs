@@ -40,8 +40,8 @@ pub(super) struct Series {
     pub(super) is_of_labels: bool,
     /// Whether each sample begins with its [provenance](super::provenance), by which an erasure finds it.
     pub(super) is_traced: bool,
-    /// The type by which `first`, `last` and `sequence` sort the values of one time; none if those keep the
-    /// order of their arrival.
+    /// The type by which the samples of one time are sorted; none if they keep the order of their arrival, or
+    /// if their order does not matter.
     pub(super) sorts_ties_as: Option<Kind>,
 }
 
@@ -60,8 +60,21 @@ pub(super) enum SeriesKind {
     First,
     /// A value, for as long as it can be the last of a window.
     Last,
-    /// Some `f32`, for as long as they can be among the last `n` of a window.
-    Sequence { n: usize },
+    /// A sample of this kind, for as long as its event can be among the newest `n` of a window.
+    Recent { n: u32, sample: SampleKind },
+}
+
+/// The data that a series of [recent](super::recent) events keeps of each.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum SampleKind {
+    /// An `f64`; NaN for null.
+    Number,
+    /// The hash of a value, or null.
+    Hash,
+    /// A value, or null.
+    Value,
+    /// The elements that the event adds to a sequence.
+    Elements,
 }
 
 impl Layout {

@@ -18,7 +18,8 @@
 //! - `set`, for distinct and unseen, keeps the last occurrences of each value's hash, or a sample of a large
 //!   set.
 //! - `values`, for first and last, keeps the values that a window can begin or end with.
-//! - `sequence` keeps the events that a window can end with, and `n` before those.
+//! - `recent`, for `sequence` and for any aggregate with `events = n`, keeps the events that a window can end
+//!   with, and `n` before those.
 //! - `ledger`, for count, sum, mean, stddev, distinct, unseen and last over labels, keeps the newest labels
 //!   with their rows, and tiles from which a label can be taken back.
 //!
@@ -39,6 +40,7 @@ mod numbers;
 mod plan;
 pub(crate) mod provenance;
 mod quantile;
+mod recent;
 mod sequence;
 mod set;
 #[cfg(test)]

@@ -15,6 +15,8 @@
 
 use std::cmp::Reverse;
 
+use embergrid_base::row::Scalar;
+
 use super::{
     decay,
     layout::SeriesKind,
@@ -38,7 +40,7 @@ pub(super) struct Summary {
 }
 
 impl Summary {
-    const EMPTY: Summary = Summary {
+    pub(super) const EMPTY: Summary = Summary {
         events: 0.0,
         count: 0.0,
         sum: 0.0,
@@ -49,7 +51,7 @@ impl Summary {
 
     /// The summary of one event, whose number is NaN for null.
     #[inline]
-    fn of(number: f64) -> Summary {
+    pub(super) fn of(number: f64) -> Summary {
         if number.is_nan() {
             Summary { events: 1.0, ..Summary::EMPTY }
         } else {
@@ -70,7 +72,7 @@ impl Summary {
     /// Adds the events of another summary. The variance uses the pairwise update of Chan, Golub and LeVeque
     /// (1979), which is stable where a plain sum of squares would cancel.
     #[inline]
-    fn merge(&mut self, other: Summary) {
+    pub(super) fn merge(&mut self, other: Summary) {
         self.events += other.events;
         if other.count == 0.0 {
             return;
@@ -125,9 +127,15 @@ pub(super) struct Tile {
     pub(super) summary: Summary,
 }
 
-/// The number of a packed event; NaN for null, and if only times are kept.
+/// A value as a series stores it. Null is NaN. A text can only be counted, so it is stored as 0.
 #[inline]
-fn number(event: &[u8]) -> f64 {
+pub(super) fn of(value: Scalar<'_>) -> f64 {
+    if value.is_null() { f64::NAN } else { value.as_f64().unwrap_or(0.0) }
+}
+
+/// The number that a packed event ends with; NaN for null, and if only times are kept.
+#[inline]
+pub(super) fn unpack(event: &[u8]) -> f64 {
     event.last_chunk().map_or(f64::NAN, |number| f64::from_le_bytes(*number))
 }
 
@@ -166,7 +174,7 @@ impl<'a> Numbers<'a> {
     /// Appends the tiles, with these packed events merged into them.
     #[cold]
     fn push_tiles(&self, events: &[u8], next: &Timeline<'_>, out: &mut Vec<u8>) {
-        let tile_of_event = |event| Tile::of(self.timeline.time(event), number(event));
+        let tile_of_event = |event| Tile::of(self.timeline.time(event), unpack(event));
         let mut tiles: Vec<Tile> = events.chunks_exact(self.event_bytes).map(tile_of_event).collect();
         tiles.extend(self.tiles.chunks_exact(self.tile_bytes).map(|tile| Tile::unpack(tile, self.timeline)));
         tiles.sort_by_key(|tile| Reverse(tile.last));
@@ -222,7 +230,7 @@ impl Tile {
 /// The time and the number of each event that is kept one by one, newest first. A null is NaN.
 pub(super) fn events<'a>(timeline: &'a Timeline<'a>) -> impl Iterator<Item = (i64, f64)> + 'a {
     let Numbers { events, event_bytes, .. } = Numbers::new(timeline);
-    events.chunks_exact(event_bytes).map(|event| (timeline.time(event), number(event)))
+    events.chunks_exact(event_bytes).map(|event| (timeline.time(event), unpack(event)))
 }
 
 /// The tiles, newest first.
@@ -289,7 +297,7 @@ impl<'a> Scan<'a> {
         while let Some((event, rest)) = events.split_at_checked(*event_bytes)
             && timeline.time(event) > after
         {
-            summary.merge(Summary::of(number(event)));
+            summary.merge(Summary::of(unpack(event)));
             *events = rest;
         }
         while let Some((tile, rest)) = tiles.split_at_checked(*tile_bytes)

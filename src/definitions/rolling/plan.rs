@@ -25,11 +25,11 @@ use embergrid_types::{Error, Result, SchemaId, Timestamp};
 
 use super::{
     EntityKind, Event, Features, Layout, WindowState, decay,
-    event::{MAX_SAMPLE_BYTES, push_sample, write_sample},
+    event::{MAX_SAMPLE_BYTES, push_sample, too_long, write_sample},
     layout::SeriesKind,
     ledger,
-    numbers::{Scan, Summary},
-    provenance, quantile, sequence, set,
+    numbers::{self, Scan, Summary},
+    provenance, quantile, recent, set,
     timeline::{Timeline, Window, push_section},
     values,
 };
@@ -392,7 +392,9 @@ impl Plan {
 
     /// Whether [`Plan::features`] compares the values of a row with those of the window state.
     pub fn needs_row(&self) -> bool {
-        self.series.iter().any(|series| series.kind == SeriesKind::Set) && self.unseen().next().is_some()
+        let may_have_hashes =
+            |series: &SeriesPlan| matches!(series.kind, SeriesKind::Set | SeriesKind::Recent { .. });
+        self.series.iter().any(may_have_hashes) && self.unseen().next().is_some()
     }
 
     /// The columns of the `unseen` features, each with the expression for the row's own value.
@@ -444,7 +446,9 @@ impl SeriesPlan {
         }
 
         match (self.kind, self.of.first()) {
-            (SeriesKind::Sequence { .. }, _) => return self.sample_elements(row, provenance, event),
+            (SeriesKind::Recent { sample, .. }, _) => {
+                return recent::sample(self, sample, row, provenance, event);
+            }
             (_, Some(expr)) => return self.sample_value(expr, row, provenance, is_label, event),
             // A series of numbers may go on counting events after the features of its values are retired.
             (SeriesKind::Numbers, None) => push_sample(event, Some(&f64::NAN.to_le_bytes())),
@@ -452,24 +456,6 @@ impl SeriesPlan {
             (SeriesKind::Decayed { .. }, None) => push_sample(event, Some(&1_f64.to_le_bytes())),
             (_, None) => push_sample(event, Some(&[])),
         }
-        Ok(())
-    }
-
-    /// Appends the sample of a sequence.
-    fn sample_elements(
-        &self,
-        row: &RowInput<'_>,
-        provenance: Option<&[u8]>,
-        event: &mut Vec<u8>,
-    ) -> Result<()> {
-        let mut sample = Vec::with_capacity(self.of.len() * size_of::<f32>());
-        if let Some(provenance) = provenance {
-            push_section(&mut sample, |sample| sample.extend_from_slice(provenance));
-        }
-        for expr in &self.of {
-            sample.extend(expr.with_scalar(row, sequence::element)?);
-        }
-        push_sample(event, Some(&sample));
         Ok(())
     }
 
@@ -483,11 +469,11 @@ impl SeriesPlan {
         is_label: bool,
         event: &mut Vec<u8>,
     ) -> Result<()> {
-        let mut too_long = None;
+        let mut excess = None;
         expr.with_scalar(row, |value| match self.kind {
-            SeriesKind::Decayed { .. } if number(value).is_nan() => push_sample(event, None),
+            SeriesKind::Decayed { .. } if numbers::of(value).is_nan() => push_sample(event, None),
             SeriesKind::Numbers | SeriesKind::Decayed { .. } => {
-                push_sample(event, Some(&number(value).to_le_bytes()))
+                push_sample(event, Some(&numbers::of(value).to_le_bytes()))
             }
             SeriesKind::Set => {
                 let hash = values::pack(value, |packed| packed.map(set::sample));
@@ -498,7 +484,7 @@ impl SeriesPlan {
                 value,
                 #[inline(always)]
                 |packed| match packed {
-                    Some(packed) if packed.len() > MAX_SAMPLE_BYTES => too_long = Some(packed.len()),
+                    Some(packed) if packed.len() > MAX_SAMPLE_BYTES => excess = Some(packed.len()),
                     Some(packed) if let Some(provenance) = provenance => write_sample(event, |sample| {
                         push_section(sample, |sample| sample.extend_from_slice(provenance));
                         sample.extend_from_slice(packed);
@@ -508,15 +494,14 @@ impl SeriesPlan {
             ),
         })?;
 
-        let Some(bytes) = too_long else { return Ok(()) };
+        let Some(bytes) = excess else { return Ok(()) };
         if is_label && provenance.is_some() {
             // Rejecting the label would let a payer prevent a chargeback by paying with an overlong value.
             // The label is accepted, and its value is missing, like an erased one.
             push_sample(event, Some(&[]));
             return Ok(());
         }
-        Err(Error::invalid(format!("in `{}` a value has {bytes} bytes", expr.text()))
-            .hint(format!("`first` and `last` keep values of up to {MAX_SAMPLE_BYTES} bytes")))
+        Err(too_long(expr.text(), bytes))
     }
 
     /// Adds the features of this series to `out`, for windows that end at `until`. Missing ones are left out.
@@ -554,10 +539,8 @@ impl SeriesPlan {
                     out.push_known(feature.column, decay::read(aggregate, half_life_ms, timeline, window));
                 }
             }
-            SeriesKind::Sequence { n } => {
-                for (feature, window) in windows {
-                    sequence::read(feature, n, timeline, window, out);
-                }
+            SeriesKind::Recent { n, sample } => {
+                recent::read(self, n as usize, sample, timeline, until, row, out)
             }
             SeriesKind::First | SeriesKind::Last => {
                 for (feature, window) in windows {
@@ -632,7 +615,7 @@ impl FeaturePlan {
 
     /// The feature's value for the numbers of its window; `None` for null.
     #[inline(always)]
-    fn of_summary(&self, summary: &Summary) -> Option<Scalar<'static>> {
+    pub(super) fn of_summary(&self, summary: &Summary) -> Option<Scalar<'static>> {
         match self.aggregate {
             None => Some(Scalar::I64(summary.events as i64)),
             Some(Aggregate::Count) => Some(Scalar::I64(summary.count as i64)),
@@ -653,9 +636,4 @@ impl FeaturePlan {
             ) => None,
         }
     }
-}
-
-/// A value as a series of numbers stores it. Null is NaN. A text can only be counted, so it is stored as 0.
-fn number(value: Scalar<'_>) -> f64 {
-    if value.is_null() { f64::NAN } else { value.as_f64().unwrap_or(0.0) }
 }

@@ -37,7 +37,7 @@ pub(super) fn read(q: f64, keep: usize, timeline: &Timeline<'_>, window: Window)
 
 /// Linear interpolation between the two nearest ranks: definition 7 of Hyndman and Fan (1996). It reorders
 /// the values, and returns `None` if there are none.
-fn interpolate(values: &mut [f64], q: f64) -> Option<f64> {
+pub(super) fn interpolate(values: &mut [f64], q: f64) -> Option<f64> {
     let rank = q * values.len().checked_sub(1)? as f64;
     let (_, &mut lower, greater) = values.select_nth_unstable_by(rank as usize, f64::total_cmp);
     let upper = greater.iter().copied().min_by(f64::total_cmp);

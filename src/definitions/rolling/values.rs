@@ -156,17 +156,20 @@ fn is_less<'a>(timeline: &Timeline<'_>, new: &'a [u8], mut packed: &'a [u8]) -> 
     let new = value_of(new)?;
     let stored = value_of(take(timeline, &mut packed)?.value)?;
 
-    Some(match (unpack(new, kind)?, unpack(stored, kind)?) {
-        (Scalar::I64(new), Scalar::I64(stored)) => new < stored,
-        (Scalar::F64(new), Scalar::F64(stored)) => new < stored,
-        (Scalar::Timestamp(new), Scalar::Timestamp(stored)) => new < stored,
-        (Scalar::Vector(new), Scalar::Vector(stored)) => {
+    let order = match (unpack(new, kind), unpack(stored, kind)) {
+        (Some(Scalar::I64(new)), Some(Scalar::I64(stored))) => new.cmp(&stored),
+        (Some(Scalar::F64(new)), Some(Scalar::F64(stored))) => new.total_cmp(&stored),
+        (Some(Scalar::Timestamp(new)), Some(Scalar::Timestamp(stored))) => new.cmp(&stored),
+        (Some(Scalar::Vector(new)), Some(Scalar::Vector(stored))) => {
             let mut orders = new.iter().zip(stored.iter()).map(|(new, stored)| new.total_cmp(&stored));
-            orders.find(|order| order.is_ne()).is_some_and(Ordering::is_lt)
+            orders.find(|order| order.is_ne()).unwrap_or(Ordering::Equal)
         }
-        // Texts, bytes and booleans sort like their packed bytes.
-        _ => new < stored,
-    })
+        // A null, which only a series of recent events stores, is too short to be read as a number.
+        (new, stored) => new.is_some().cmp(&stored.is_some()),
+    };
+
+    // Texts, bytes and booleans sort like their packed bytes.
+    Some(order.then_with(|| new.cmp(stored)).is_lt())
 }
 
 /// Appends a sample as `next` packs it.

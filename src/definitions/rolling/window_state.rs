@@ -34,7 +34,7 @@
 use super::{
     Event, Events, LabelChange, Layout, Tag,
     layout::SeriesKind,
-    ledger, numbers, sequence, set,
+    ledger, numbers, recent, set,
     timeline::{Sample, Timeline, push_section, take_section},
     values,
 };
@@ -407,7 +407,7 @@ impl Packer {
             }
             SeriesKind::Set => set::fold(timeline, &next, sample, out),
             SeriesKind::First | SeriesKind::Last => values::fold(timeline, &next, sample, out),
-            SeriesKind::Sequence { n } => sequence::fold(n, timeline, &next, sample, out),
+            SeriesKind::Recent { n, .. } => recent::fold(n as usize, timeline, &next, sample, out),
         });
     }
 }

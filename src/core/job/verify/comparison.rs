@@ -66,7 +66,9 @@ impl FeatureColumn<'_> {
     /// with the events of `times`.
     pub(super) fn compare(self, pair: Pair<'_>, times: &EventTimes, read_at: Timestamp) -> Outcome {
         let window_start = read_at.0.saturating_sub(self.definition.window_ms);
-        compare(self.definition.aggregate, pair, times.has_exact_edge(window_start))
+        // A feature with `events` never reads tiles.
+        let has_exact_edge = self.definition.events.is_some() || times.has_exact_edge(window_start);
+        compare(self.definition.aggregate, pair, has_exact_edge)
     }
 }
 

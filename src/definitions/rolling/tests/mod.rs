@@ -1,5 +1,6 @@
 //! Window states against a plain list of all events.
 
+mod recent;
 mod sensors;
 
 use std::{collections::BTreeSet, sync::Arc};
@@ -43,11 +44,11 @@ pub(super) struct Entity {
 
 impl Entity {
     fn new(aggregates: &[&str], hours: &[i64]) -> Self {
-        Entity {
-            plan: Entity::plan(aggregates, hours, "lateness = '1h'"),
-            state: Vec::new(),
-            events: Vec::new(),
-        }
+        Entity::of(Entity::plan(aggregates, hours, "lateness = '1h'"))
+    }
+
+    fn of(plan: Plan) -> Self {
+        Entity { plan, state: Vec::new(), events: Vec::new() }
     }
 
     pub(super) fn plan(aggregates: &[&str], hours: &[i64], settings: &str) -> Plan {
@@ -100,22 +101,27 @@ impl Entity {
 
     fn expected(&self, aggregate: &str, after: i64, until: i64, x: Option<f64>) -> Option<f64> {
         let within = self.events.iter().filter(|(time, _)| after < *time && *time <= until);
-        let values: Vec<f64> = within.map(|event| event.1).collect();
-        let n = values.len() as f64;
-        let sum = values.iter().sum::<f64>();
-        match aggregate {
-            "count" => Some(n),
-            "sum" => Some(sum),
-            "mean" => (n > 0.0).then(|| sum / n),
-            "min" => values.into_iter().reduce(f64::min),
-            "max" => values.into_iter().reduce(f64::max),
-            "stddev" => (n > 1.0)
-                .then(|| (values.iter().map(|x| (x - sum / n).powi(2)).sum::<f64>() / (n - 1.0)).sqrt()),
-            "distinct" => Some(values.iter().map(|x| x.to_bits()).collect::<BTreeSet<_>>().len() as f64),
-            "first" => values.first().copied(),
-            "last" => values.last().copied(),
-            _ => x.map(|x| f64::from(!values.contains(&x))),
+        aggregated(aggregate, within.map(|event| event.1).collect(), x)
+    }
+}
+
+/// One of the [`AGGREGATES`] of these values, oldest first, for a row whose own value is `x`.
+fn aggregated(aggregate: &str, values: Vec<f64>, x: Option<f64>) -> Option<f64> {
+    let n = values.len() as f64;
+    let sum = values.iter().sum::<f64>();
+    match aggregate {
+        "count" => Some(n),
+        "sum" => Some(sum),
+        "mean" => (n > 0.0).then(|| sum / n),
+        "min" => values.into_iter().reduce(f64::min),
+        "max" => values.into_iter().reduce(f64::max),
+        "stddev" => {
+            (n > 1.0).then(|| (values.iter().map(|x| (x - sum / n).powi(2)).sum::<f64>() / (n - 1.0)).sqrt())
         }
+        "distinct" => Some(values.iter().map(|x| x.to_bits()).collect::<BTreeSet<_>>().len() as f64),
+        "first" => values.first().copied(),
+        "last" => values.last().copied(),
+        _ => x.map(|x| f64::from(!values.contains(&x))),
     }
 }
 

@@ -23,8 +23,7 @@ type Numbers = Vec<f64>;
 
 impl Sensor {
     fn new(window_ms: i64, half_life_ms: i64) -> Self {
-        let entity =
-            Entity { plan: plan(window_ms, half_life_ms, KEEP), state: Vec::new(), events: Vec::new() };
+        let entity = Entity::of(plan(window_ms, half_life_ms, KEEP));
         Sensor { entity, window_ms, half_life_ms, events: Vec::new() }
     }
 
@@ -170,7 +169,7 @@ fn the_events_of_one_time_keep_their_order_however_many_they_are() {
 #[test]
 fn a_sequence_keeps_no_events_that_nothing_can_read() {
     let feature = "features = [{ name = 's', agg = 'sequence', of = 'x', n = 3, over = '7d' }]";
-    let mut entity = Entity { plan: compile(&format!("{HEAD}{feature}")).unwrap(), ..Entity::new(&[], &[]) };
+    let mut entity = Entity::of(compile(&format!("{HEAD}{feature}")).unwrap());
     let mut bytes_after = |events: std::ops::Range<i64>| {
         events.for_each(|i| entity.add(i * HOUR, reading(i)));
         entity.state.len()
