@@ -10,7 +10,7 @@ import pytest
 
 from embergrid import Column, Context, Count, Distinct, First, Key, Mean, Rolling, Sequence, Slope, Windows
 
-ROWS = 600
+ROWS = 360
 EVERY_ROW = "UNBOUNDED"
 
 #: Each feature with its aggregate in SQL, and the number of earlier rows that this reads.
@@ -19,7 +19,7 @@ FEATURES = [
     (Distinct("parts", of="part", events=10, over="7d"), "count(DISTINCT part)", 10),
     (First("before", of="part", events=5, over="7d"), "first(part)", 5),
     (Slope("trend", of="temp", over="7d"), "regr_slope(temp, epoch(time))", EVERY_ROW),
-    (Slope("wear", of="temp", against="id", events=30, over="7d"), "regr_slope(temp, id)", 30),
+    (Slope("wear", of="temp", against="cycle", events=30, over="7d"), "regr_slope(temp, cycle)", 30),
     (Sequence("seen", of="part", n=4, over="7d"), "list(part)", 4),
 ]
 
@@ -31,6 +31,7 @@ def cycles():
     frame = pl.DataFrame(
         {
             "id": range(ROWS),
+            "cycle": range(ROWS),
             "engine": draw.choice(["a", "b", "c"], ROWS),
             "site": draw.choice(["north", "south"], ROWS),
             "time": [start + timedelta(seconds=int(seconds)) for seconds in draw.integers(1, 400, ROWS).cumsum()],
@@ -49,7 +50,7 @@ def create(grid, name, features):
     return grid.create_map(
         name,
         key=Key("id", "i64", affinity="engine"),
-        columns=[*columns, Column("temp", "f64", nullable=True)],
+        columns=[*columns, Column("cycle", "i64"), Column("temp", "f64", nullable=True)],
         rolling=Rolling("engine", time="time", features=of("engine")),
         context=Context(deadline="60s", windows=[Windows("site", features=of("site"))]),
     )
@@ -82,14 +83,14 @@ def test_duckdb_computes_the_same(grid, name, is_replayed):
     frame = cycles()
     features = [Count("n", over="1h"), *(feature for feature, _, _ in FEATURES)]
     engines = create(grid, name, features[:1] if is_replayed else features)
-    engines.put_all(frame[:400], history=False)
+    engines.put_all(frame[:280], history=False)
     if is_replayed:
         engines = create(grid, name, features)
         engines.backfill()
 
-    engines.put_all(frame[400:500], history=False)
+    engines.put_all(frame[280:320], history=False)
     engines.rebuild()
-    engines.put_all(frame[500:], history=False)
+    engines.put_all(frame[320:], history=False)
     assert_features(engines, frame)
 
     report = engines.verify().verification

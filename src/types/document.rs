@@ -36,6 +36,7 @@ const SYNONYMS: &[(&str, &[&str])] = &[
     ("type", &["dtype", "data_type", "kind"]),
     ("mean", &["avg", "average"]),
     ("stddev", &["std"]),
+    ("slope", &["trend", "regr_slope"]),
     ("distinct", &["nunique", "count_distinct", "unique_count"]),
     ("quantile", &["median", "percentile"]),
 ];

@@ -51,6 +51,7 @@ features = [
   { name = "largest", agg = "max", of = "amount", over = "6h" },
   { name = "cards", agg = "distinct", of = "card", over = "1h" },
   { name = "usual", agg = "mean", of = "amount", events = 10, over = "1d" },
+  { name = "trend", agg = "slope", of = "amount", over = "6h" },
 ]
 [[context.windows]]
 entity = "merchant"
@@ -138,7 +139,7 @@ async fn nothing_differs_after_a_day_with_late_events_backdated_labels_and_a_kil
             Check::Rows | Check::Context => assert!(feature.compared > DAY as u64 * 8 / 10, "{feature:?}"),
         }
     }
-    assert_eq!(report.features.len(), 2 * 13);
+    assert_eq!(report.features.len(), 2 * 16);
 
     // Payments that arrive during the job are no differences either.
     let pay_on = async {

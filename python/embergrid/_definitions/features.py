@@ -9,8 +9,8 @@ from .definition import Definition, Duration
 class Feature(Definition):
     """A column that aggregates the earlier events of a row's entity. A row never counts itself.
 
-    This is the base of `Count`, `Sum`, `Mean`, `Min`, `Max`, `Stddev`, `Distinct`, `First`, `Last`, `Unseen`,
-    `Quantile` and `Sequence`. In these classes, `of` is the column or the SQL expression that is aggregated.
+    This is the base of `Count`, `Sum`, `Mean`, `Min`, `Max`, `Stddev`, `Slope`, `Distinct`, `First`, `Last`,
+    `Unseen`, `Quantile` and `Sequence`. In these classes, `of` is the column or the SQL expression that is aggregated.
 
     Attributes:
         name: The name of the column.
@@ -97,6 +97,25 @@ class Stddev(Feature):
 
     _: KW_ONLY
     of: str
+
+
+class Slope(Feature):
+    """The least-squares slope of the values in the window: their trend. See `Feature`.
+
+    Attributes:
+        against: The column or the SQL expression on the x axis. By default it is the event time, and the slope is per
+            second. The slope is null unless the window has two different values of it.
+
+    Example::
+
+        Slope("wear", of="vibration", against="cycle", events=30, over="90d")
+    """
+
+    _TAG = "slope"
+
+    _: KW_ONLY
+    of: str
+    against: str | None = None
 
 
 class Distinct(Feature):

@@ -64,8 +64,8 @@ pub struct WindowsSpec {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub read_by: Option<String>,
     /// A `bool` label, such as `is_fraud`. If set, a row is counted when this label turns true, instead of
-    /// when it is written. These windows do not support `min`, `max`, `first`, `quantile`, `sequence`,
-    /// `half_life` or `events`.
+    /// when it is written. These windows do not support `min`, `max`, `first`, `slope`, `quantile`,
+    /// `sequence`, `half_life` or `events`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on: Option<String>,
     /// The features, with the same keys as `rolling.features`. All windows together may have up to 128.

@@ -28,6 +28,10 @@ pub struct FeatureSpec {
     /// `sequence`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub of: Option<Expressions>,
+    /// For `slope`: the column or the SQL expression on the x axis, such as `cycle`. By default it is the
+    /// event time. The slope against a time is per second.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub against: Option<String>,
     /// For `sequence`: the number of events, up to `keep`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub n: Option<i64>,
@@ -83,6 +87,7 @@ impl FeatureSpec {
             name: feature.name.clone(),
             agg: feature.aggregate,
             of: feature.of.first().cloned().map(Expressions::One),
+            against: None,
             n: None,
             pad: None,
             q: None,
@@ -93,7 +98,7 @@ impl FeatureSpec {
         };
 
         match feature.arguments {
-            Arguments::None => {}
+            Arguments::None => spec.against = feature.of.get(1).cloned(),
             Arguments::HalfLife(ms) => spec.half_life = Some(duration::format(ms)),
             Arguments::Quantile(q) => spec.q = Some(q),
             Arguments::Sequence { n, pad } => {
@@ -105,14 +110,14 @@ impl FeatureSpec {
         spec
     }
 
-    /// Its SQL expressions: those under `of`, and the condition.
+    /// Its SQL expressions: those under `of` and `against`, and the condition.
     pub(super) fn expressions_mut(&mut self) -> impl Iterator<Item = &mut String> {
         let of = match &mut self.of {
             None => &mut [],
             Some(Expressions::One(of)) => std::slice::from_mut(of),
             Some(Expressions::Several(of)) => of.as_mut_slice(),
         };
-        of.iter_mut().chain(&mut self.condition)
+        of.iter_mut().chain(&mut self.against).chain(&mut self.condition)
     }
 
     /// Checks the spec, and adds one feature for each of its windows to `features`. `keep` is the map's
@@ -129,8 +134,8 @@ impl FeatureSpec {
         // Limit the length before each window gets a copy of the expressions. Any user can get this far,
         // because a spec is checked before the caller's grants are.
         check_expression_length(&of.concat())?;
-        if let Some(condition) = &self.condition {
-            check_expression_length(condition)?;
+        for expression in self.against.iter().chain(&self.condition) {
+            check_expression_length(expression)?;
         }
         let arguments = self.arguments(of.len(), keep)?;
         let windows = self.windows()?;
@@ -160,7 +165,7 @@ impl FeatureSpec {
                 name,
                 aggregate: self.agg,
                 arguments,
-                of: of.to_vec(),
+                of: of.iter().chain(&self.against).cloned().collect(),
                 condition: self.condition.clone(),
                 window_ms,
                 events,
@@ -213,9 +218,10 @@ impl FeatureSpec {
 
     /// Checks the keys that only some aggregates take. `values` is the number of expressions under `of`.
     fn arguments(&self, values: usize, keep: u32) -> Result<Arguments> {
-        use Aggregate::{Count, Mean, Quantile, Sequence, Sum};
+        use Aggregate::{Count, Mean, Quantile, Sequence, Slope, Sum};
 
-        let keys: [(&str, bool, &[Aggregate]); 4] = [
+        let keys: [(&str, bool, &[Aggregate]); 5] = [
+            ("against", self.against.is_some(), &[Slope]),
             ("n", self.n.is_some(), &[Sequence]),
             ("pad", self.pad.is_some(), &[Sequence]),
             ("q", self.q.is_some(), &[Quantile]),

@@ -72,7 +72,8 @@ pub struct Feature {
     pub aggregate: Aggregate,
     /// What the function takes besides its values.
     pub arguments: Arguments,
-    /// The SQL expressions that are aggregated: none to count events, and several only for a sequence.
+    /// The SQL expressions that are aggregated: none to count events, and several for a sequence. A slope has
+    /// its `against` as a second one.
     pub of: Vec<String>,
     /// The SQL condition that selects events; all if none.
     pub condition: Option<String>,
@@ -107,6 +108,8 @@ pub enum Aggregate {
     Max,
     /// The sample standard deviation.
     Stddev,
+    /// The least-squares slope: the change per second, or per unit of `against`.
+    Slope,
     /// The number of distinct values.
     Distinct,
     /// The value of the earliest event.

@@ -83,10 +83,12 @@ type Sample = (&'static str, &'static str, &'static str, &'static str);
 const EXPRESSIONS: &[Sample] = &[
     ("map.computed.expr", MAP, "computed = [{ name = 'c', expr = 'card + 4711' }]", "admin:m read:m"),
     ("map.rolling.features.of", MAP, "rolling.features = [{ name = 'f', agg = 'sum', over = '1h', of = 'card + 4711' }]", "admin:m read:m"),
+    ("map.rolling.features.against", MAP, "rolling.features = [{ name = 'f', agg = 'slope', over = '1h', of = 'radius', against = 'card + 4711' }]", "admin:m read:m"),
     ("map.rolling.features.where", MAP, "rolling.features = [{ name = 'f', agg = 'count', over = '1h', where = 'card > 4711' }]", "admin:m read:m"),
     ("map.context.windows.entity", MAP, "context.windows = [{ entity = 'card % 4711', features = [{ name = 'f', agg = 'count', over = '1h' }] }]", "admin:m read:m"),
     ("map.context.windows.read_by", MAP, "context.windows = [{ entity = 'card', read_by = 'card % 4711', features = [{ name = 'f', agg = 'count', over = '1h' }] }]", "admin:m read:m"),
     ("map.context.windows.features.of", MAP, "context.windows = [{ entity = 'card', features = [{ name = 'f', agg = 'sum', over = '1h', of = 'card + 4711' }] }]", "admin:m read:m"),
+    ("map.context.windows.features.against", MAP, "context.windows = [{ entity = 'card', features = [{ name = 'f', agg = 'slope', over = '1h', of = 'radius', against = 'card + 4711' }] }]", "admin:m read:m"),
     ("map.context.windows.features.where", MAP, "context.windows = [{ entity = 'card', features = [{ name = 'f', agg = 'count', over = '1h', where = 'card > 4711' }] }]", "admin:m read:m"),
     ("map.context.lookups.key", MAP, "context.lookups = [{ name = 'l', map = 'other', key = 'card + 4711' }]", "admin:m read:m read:other"),
     ("binding.features", BINDING, "features.radius = 'radius + 4711'", "admin:m read:m predict:cancer"),

@@ -322,13 +322,13 @@ impl Compiler<'_> {
 ///
 /// A window keeps only its newest labels individually, and summarizes the older ones. A `max` may rest on any
 /// one old label, so a single reversal would leave it unknown. `last` is allowed, because it rests on the
-/// newest labels. A half-life is not, because the summaries have no weights. Nor is `events`, because an older
-/// label would have to take the place of one that is taken back.
+/// newest labels. A half-life is not, because the summaries have no weights. Nor is `events`, because an
+/// older label would have to take the place of one that is taken back.
 fn check_reversible(Feature { name, aggregate, arguments, events, .. }: &Feature) -> Result<()> {
-    use Aggregate::{First, Max, Min, Quantile, Sequence};
+    use Aggregate::{First, Max, Min, Quantile, Sequence, Slope};
 
     let aggregate = match (aggregate, arguments) {
-        (Min | Max | First | Quantile | Sequence, _) => aggregate.to_string(),
+        (Min | Max | First | Slope | Quantile | Sequence, _) => aggregate.to_string(),
         (_, Arguments::HalfLife(_)) => "half_life".to_owned(),
         _ if events.is_some() => "events".to_owned(),
         _ => return Ok(()),

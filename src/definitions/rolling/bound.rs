@@ -14,10 +14,11 @@ use super::{
     event::MAX_SAMPLE_BYTES,
     layout::{SampleKind, Series, SeriesKind},
     ledger,
-    numbers::{Summary, TILED_TOGETHER},
+    numbers::{Mergeable, Summary, TILED_TOGETHER},
     plan::SeriesPlan,
     recent,
     set::{EXACT_VALUES, HASH_BYTES, MAX_OCCURRENCES},
+    slope::Regression,
     timeline::Timeline,
 };
 
@@ -86,10 +87,9 @@ fn max_bytes(series: &Series, plan: &SeriesPlan, lateness_ms: i64, entities: usi
     };
     match series.kind {
         SeriesKind::Times | SeriesKind::Numbers | SeriesKind::Decayed { .. } => {
-            let events_bytes = (timeline.max_exact() + TILED_TOGETHER) * (time_bytes + size_of::<f64>());
-            let tiles_bytes = max_tiles(&timeline, reach_ms) * (2 * time_bytes + size_of::<Summary>());
-            events_bytes + tiles_bytes
+            numbers_bytes::<Summary>(&timeline, reach_ms)
         }
+        SeriesKind::Points => numbers_bytes::<Regression>(&timeline, reach_ms),
         SeriesKind::First => values_bytes(reach_ms),
         // No window ends further back than the lateness.
         SeriesKind::Last => values_bytes(lateness_ms),
@@ -97,6 +97,7 @@ fn max_bytes(series: &Series, plan: &SeriesPlan, lateness_ms: i64, entities: usi
             // A hash and a value end with a flag for null.
             let sample_bytes = match sample {
                 SampleKind::Number => size_of::<f64>(),
+                SampleKind::Point => Regression::SAMPLE_BYTES,
                 SampleKind::Hash => HASH_BYTES + 1,
                 SampleKind::Value => value_bytes + 1,
                 SampleKind::Elements => plan.of.len() * size_of::<f32>(),
@@ -113,6 +114,14 @@ fn max_bytes(series: &Series, plan: &SeriesPlan, lateness_ms: i64, entities: usi
             SAMPLED_VALUES.saturating_mul(occurrences).min(MAX_OCCURRENCES) * (time_bytes + HASH_BYTES)
         }
     }
+}
+
+/// An upper bound on the bytes of a series of numbers whose tiles have the summary `S`.
+fn numbers_bytes<S: Mergeable>(timeline: &Timeline<'_>, reach_ms: i64) -> usize {
+    let time_bytes = timeline.time_bytes();
+    let events_bytes = (timeline.max_exact() + TILED_TOGETHER) * (time_bytes + S::SAMPLE_BYTES);
+    let tiles_bytes = max_tiles(timeline, reach_ms) * (2 * time_bytes + size_of::<S>());
+    events_bytes + tiles_bytes
 }
 
 /// The maximum number of tiles (summaries of events that are close in time) up to the age `reach_ms`.

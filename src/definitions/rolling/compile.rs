@@ -80,6 +80,13 @@ fn expressions(
 
 /// The type of the column of a feature that aggregates these values.
 fn column_kind(feature: &Feature, values: &[Expr]) -> Result<Kind> {
+    // The second value of a slope is its `against`. Unlike the first, it may be a time.
+    if let (Aggregate::Slope, [of, against]) = (feature.aggregate, values)
+        && against.kind() == Some(Kind::Timestamp)
+    {
+        return aggregate_kind(feature.aggregate, of);
+    }
+
     let kinds =
         values.iter().map(|value| aggregate_kind(feature.aggregate, value)).collect::<Result<Vec<_>>>()?;
     Ok(match feature.arguments {
@@ -116,6 +123,7 @@ fn series_kind(feature: &Feature) -> SeriesKind {
         let sample = match feature.aggregate {
             Aggregate::Distinct | Aggregate::Unseen => SampleKind::Hash,
             Aggregate::First | Aggregate::Last => SampleKind::Value,
+            Aggregate::Slope => SampleKind::Point,
             _ => SampleKind::Number,
         };
         return SeriesKind::Recent { n, sample };
@@ -128,6 +136,7 @@ fn series_kind(feature: &Feature) -> SeriesKind {
         (Aggregate::Distinct | Aggregate::Unseen, _) => SeriesKind::Set,
         (Aggregate::First, _) => SeriesKind::First,
         (Aggregate::Last, _) => SeriesKind::Last,
+        (Aggregate::Slope, _) => SeriesKind::Points,
         _ => SeriesKind::Numbers,
     }
 }
@@ -203,14 +212,14 @@ impl Plan {
         self
     }
 
-    /// Adapts the plan to events that other partitions deliver. Those arrive in any order, so the series whose
-    /// results depend on the order sort the events of one time by value. That gives the same result live as in
-    /// a replay.
+    /// Adapts the plan to events that other partitions deliver. Those arrive in any order, so the series
+    /// whose results depend on the order sort the events of one time by value. That gives the same result
+    /// live as in a replay.
     #[must_use]
     pub(crate) fn over_deliveries(mut self) -> Plan {
         for (series, plan) in Arc::make_mut(&mut self.layout).series.iter_mut().zip(&self.series) {
             series.sorts_ties_as = match series.kind {
-                SeriesKind::Recent { sample: SampleKind::Number, .. } => Some(Kind::F64),
+                SeriesKind::Recent { sample: SampleKind::Number | SampleKind::Point, .. } => Some(Kind::F64),
                 SeriesKind::Recent { sample: SampleKind::Hash, .. } => Some(Kind::Bytes),
                 SeriesKind::First | SeriesKind::Last | SeriesKind::Recent { .. } => {
                     plan.features.first().map(|feature| feature.kind)

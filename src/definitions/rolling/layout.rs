@@ -54,6 +54,8 @@ pub(super) enum SeriesKind {
     Numbers,
     /// An `f64` whose weight halves every `half_life_ms`. Nulls are skipped.
     Decayed { half_life_ms: i64 },
+    /// Two `f64`, for a slope; NaN for null.
+    Points,
     /// The hash of a value.
     Set,
     /// A value, for as long as it can be the first of a window.
@@ -69,6 +71,8 @@ pub(super) enum SeriesKind {
 pub(super) enum SampleKind {
     /// An `f64`; NaN for null.
     Number,
+    /// Two `f64`, for a slope; NaN for null.
+    Point,
     /// The hash of a value, or null.
     Hash,
     /// A value, or null.

@@ -15,6 +15,7 @@
 //! - `numbers`, for count, sum, mean, min, max, stddev and `quantile`, keeps the newest events, and tiles of
 //!   older ones.
 //! - `decay`, for count, sum and mean with a half-life, keeps the same, with weighted sums in the tiles.
+//! - `slope` keeps the same, with two numbers for each event and co-moments in the tiles.
 //! - `set`, for distinct and unseen, keeps the last occurrences of each value's hash, or a sample of a large
 //!   set.
 //! - `values`, for first and last, keeps the values that a window can begin or end with.
@@ -43,6 +44,7 @@ mod quantile;
 mod recent;
 mod sequence;
 mod set;
+mod slope;
 #[cfg(test)]
 mod tests;
 mod timeline;

@@ -29,7 +29,7 @@ use super::{
     layout::SeriesKind,
     ledger,
     numbers::{self, Scan, Summary},
-    provenance, quantile, recent, set,
+    provenance, quantile, recent, set, slope,
     timeline::{Timeline, Window, push_section},
     values,
 };
@@ -69,7 +69,7 @@ pub(super) struct SeriesPlan {
     /// The schema that added it. Series are in this order.
     pub(super) since: SchemaId,
     pub(super) kind: SeriesKind,
-    /// The aggregated values: none for a plain count, and several only for a sequence.
+    /// The aggregated values: none for a plain count, and several only for a sequence or a slope.
     pub(super) of: Vec<Expr>,
     /// The `where` of its features. The series skips the events that do not satisfy it.
     pub(super) condition: Option<Predicate>,
@@ -449,6 +449,10 @@ impl SeriesPlan {
             (SeriesKind::Recent { sample, .. }, _) => {
                 return recent::sample(self, sample, row, provenance, event);
             }
+            (SeriesKind::Points, _) => {
+                let point = slope::sample(self, row, Event(event).time())?;
+                push_sample(event, Some(point.as_flattened()));
+            }
             (_, Some(expr)) => return self.sample_value(expr, row, provenance, is_label, event),
             // A series of numbers may go on counting events after the features of its values are retired.
             (SeriesKind::Numbers, None) => push_sample(event, Some(&f64::NAN.to_le_bytes())),
@@ -523,7 +527,7 @@ impl SeriesPlan {
         match self.kind {
             SeriesKind::Times | SeriesKind::Numbers => {
                 // The features are ordered by the length of their windows, so one scan serves them all.
-                let mut scan = Scan::new(timeline, until);
+                let mut scan = Scan::<Summary>::new(timeline, until);
                 for (feature, window) in windows {
                     if let Arguments::Quantile(q) = feature.arguments {
                         out.push_known(feature.column, quantile::read(q.into(), self.keep, timeline, window));
@@ -539,6 +543,7 @@ impl SeriesPlan {
                     out.push_known(feature.column, decay::read(aggregate, half_life_ms, timeline, window));
                 }
             }
+            SeriesKind::Points => slope::read(self, timeline, until, out),
             SeriesKind::Recent { n, sample } => {
                 recent::read(self, n as usize, sample, timeline, until, row, out)
             }
@@ -632,6 +637,7 @@ impl FeaturePlan {
                 | Aggregate::First
                 | Aggregate::Last
                 | Aggregate::Quantile
+                | Aggregate::Slope
                 | Aggregate::Sequence,
             ) => None,
         }

@@ -1,6 +1,6 @@
 //! The series (the packed events of one entity) for rolling features that read only the newest `n` events of
 //! their window: those with `events = n`, and `sequence`. It keeps single events, packed as in [`values`],
-//! and a read aggregates them anew. So every aggregate is exact.
+//! and a read aggregates them again. So every aggregate is exact.
 //!
 //! A *late* event, which arrives after newer ones, needs the `n` events before its own time. So the series
 //! keeps all events that a late one can still fall between, and `n` before those. If they are too many, a
@@ -24,12 +24,13 @@ use embergrid_base::{
 use embergrid_types::Result;
 
 use super::{
-    Features, decay,
+    Event, Features, decay,
     event::{MAX_SAMPLE_BYTES, push_sample, too_long},
     layout::SampleKind,
-    numbers::{self, Summary, Tile},
+    numbers::{self, Mergeable, Tile},
     plan::{FeaturePlan, SeriesPlan},
     quantile, sequence, set,
+    slope::{self, Regression},
     timeline::{Sample, Timeline, Window, push_section},
     values,
 };
@@ -62,6 +63,9 @@ pub(super) fn sample(
         // For a plain count, every event has the number 1.
         (_, None) => sample.extend(1_f64.to_le_bytes()),
         (SampleKind::Number, Some(expr)) => sample.extend(expr.with_scalar(row, numbers::of)?.to_le_bytes()),
+        (SampleKind::Point, Some(_)) => {
+            sample.extend(slope::sample(series, row, Event(event).time())?.as_flattened());
+        }
         (SampleKind::Hash, Some(expr)) => {
             let hash =
                 expr.with_scalar(row, |value| values::pack(value, |packed| packed.map(set::sample)))?;
@@ -177,6 +181,7 @@ pub(super) fn read<'a>(
 
         match (kind, feature.aggregate) {
             (SampleKind::Number, _) => out.push(feature.column, of_numbers(feature, &events, until)),
+            (SampleKind::Point, _) => out.push(feature.column, merged::<Regression>(&events).slope(series)),
             (SampleKind::Hash, Some(Aggregate::Unseen)) => {
                 let lacks = |hash: &[u8]| Some(values.all(|seen| seen != hash));
                 out.push_known(feature.column, row.and_then(|row| series.is_unseen(row, lacks)));
@@ -210,12 +215,15 @@ fn of_numbers(feature: &FeaturePlan, events: &[Sample<'_>], until: i64) -> Scala
             };
             decay::aggregate(feature.aggregate.unwrap_or(Aggregate::Count), half_life_ms, parts, until)
         }
-        _ => {
-            let mut summary = Summary::EMPTY;
-            for event in events {
-                summary.merge(Summary::of(number(event)));
-            }
-            feature.of_summary(&summary).unwrap_or(Scalar::Null)
-        }
+        _ => feature.of_summary(&merged(events)).unwrap_or(Scalar::Null),
     }
+}
+
+/// The summary of some events.
+fn merged<S: Mergeable>(events: &[Sample<'_>]) -> S {
+    let mut summary = S::EMPTY;
+    for event in events {
+        summary.merge(S::of_event(event.value));
+    }
+    summary
 }

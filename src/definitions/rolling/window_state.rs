@@ -34,7 +34,10 @@
 use super::{
     Event, Events, LabelChange, Layout, Tag,
     layout::SeriesKind,
-    ledger, numbers, recent, set,
+    ledger,
+    numbers::{self, Summary},
+    recent, set,
+    slope::Regression,
     timeline::{Sample, Timeline, push_section, take_section},
     values,
 };
@@ -403,8 +406,9 @@ impl Packer {
             .filter(|sample| sample.time > next.floor());
         push_section(&mut self.out, |out| match timeline.series.kind {
             SeriesKind::Times | SeriesKind::Numbers | SeriesKind::Decayed { .. } => {
-                numbers::fold(timeline, &next, sample, out)
+                numbers::fold::<Summary>(timeline, &next, sample, out)
             }
+            SeriesKind::Points => numbers::fold::<Regression>(timeline, &next, sample, out),
             SeriesKind::Set => set::fold(timeline, &next, sample, out),
             SeriesKind::First | SeriesKind::Last => values::fold(timeline, &next, sample, out),
             SeriesKind::Recent { n, .. } => recent::fold(n as usize, timeline, &next, sample, out),

@@ -87,6 +87,7 @@ fn compare(aggregate: Aggregate, pair: Pair<'_>, has_exact_edge: bool) -> Outcom
         // A single event more or less can change these by any amount.
         Aggregate::Mean
         | Aggregate::Stddev
+        | Aggregate::Slope
         | Aggregate::Min
         | Aggregate::Max
         | Aggregate::First

@@ -32,9 +32,11 @@ impl<'a> Partial<'a> {
                 Partial::Numbers(Moments::EMPTY)
             }
             SeriesKind::Set => Partial::Set(Hashes::EMPTY),
-            // Definitions with `first`, `sequence`, `events` or a half-life over labels are rejected, so only
-            // `Last` occurs here.
-            SeriesKind::First | SeriesKind::Last | SeriesKind::Recent { .. } => Partial::Last(None),
+            // Definitions with `first`, `slope`, `sequence`, `events` or a half-life over labels are
+            // rejected, so only `Last` occurs here.
+            SeriesKind::First | SeriesKind::Last | SeriesKind::Points | SeriesKind::Recent { .. } => {
+                Partial::Last(None)
+            }
         }
     }
 

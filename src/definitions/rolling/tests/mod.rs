@@ -2,6 +2,7 @@
 
 mod recent;
 mod sensors;
+mod slope;
 
 use std::{collections::BTreeSet, sync::Arc};
 

@@ -162,6 +162,7 @@ fn aggregates_that_cannot_subtract_are_rejected() {
         ("'sequence', n = 2", "sequence"),
         ("'sum', half_life = '1s'", "half_life"),
         ("'sum', events = 3", "events"),
+        ("'slope'", "slope"),
     ] {
         let windows = FRAUDS.replace("'count'", &format!("{definition}, of = 'amount'"));
         let rejection = Payments::new(&[]).rejection(&payments(&[ROLLING, &windows]));

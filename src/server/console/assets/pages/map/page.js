@@ -79,8 +79,8 @@ function derivedSource({ rolling, context, computed }, { name }) {
 }
 
 /** A feature's aggregate with its arguments, such as `quantile(temp, q = 0.95)`. */
-function aggregateCall({ agg, of = "*", n, pad, q, half_life, events }) {
-  const named = Object.entries({ n, pad, q, half_life, events }).filter(([, value]) => value != null);
+function aggregateCall({ agg, of = "*", against, n, pad, q, half_life, events }) {
+  const named = Object.entries({ against, n, pad, q, half_life, events }).filter(([, value]) => value != null);
   return `${agg}(${[of, named.map(([key, value]) => `${key} = ${value}`)].flat().join(", ")})`;
 }
 
