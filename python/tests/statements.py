@@ -240,10 +240,24 @@ class Generator:
         directions = ["", " ASC", " DESC", " NULLS FIRST", " DESC NULLS FIRST", " DESC NULLS LAST"]
         return [term("{}" + self.pick(directions), self.reference(one, outputs).known()) for one in chosen]
 
+    def subquery(self, name: str) -> Term:
+        """Some rows of a map. The columns have the names and the kinds of the map's, but four are computed."""
+        self.table = name
+        kinds = {"word": "str", "big": "int", "flag": "bool", "t": "time"}
+        computed = listed([term(f"{{}} AS {column}", self.value(kind, 1)) for column, kind in kinds.items()])
+        source = term(f"FROM {name} WHERE {{}}", self.condition(), theirs="FROM reference WHERE {}")
+        order = f"ORDER BY sorted{self.pick(['', ' DESC', ' NULLS FIRST'])}, id"
+        window = f"LIMIT {self.pick([0, 5, 200, 2000])} OFFSET {self.pick([0, 0, 3])}"
+        text = f"(SELECT id, card, n, x, y, {{}}, {{}} AS sorted {{}} {order} {window})"
+        return term(text, computed, self.value().known(), source)
+
     def statement(self, maps: list[str]) -> Statement:
         name, alias = self.pick(maps), self.pick(["", " p", " AS p"])
+        if alias and self.draw.random() < 0.4:
+            source = term(f"FROM {{}}{alias}", self.subquery(name))
+        else:
+            source = term(f"FROM {name}{alias}", theirs="FROM reference")
         self.table = "p" if alias else name
-        source = term(f"FROM {name}{alias}", theirs="FROM reference")
         if self.draw.random() < 0.6:
             source = term("{} WHERE {}", source, self.condition())
         if self.draw.random() < 0.35:

@@ -53,6 +53,7 @@ mod sessions;
 mod sql;
 mod stale;
 mod statements;
+mod subqueries;
 mod subscription;
 mod time;
 mod tls;

@@ -68,6 +68,11 @@ impl Access {
         }
     }
 
+    /// The path to the rows with these keys, which include their affinity.
+    pub fn of_keys(keys: &[Key], partition_count: u16) -> Access {
+        Access::Rows(by_partition(keys.to_vec(), partition_count))
+    }
+
     /// Whether the condition names the keys or the entities of its rows.
     pub fn is_keyed(&self) -> bool {
         !matches!(self, Access::Scan)

@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use embergrid_base::row::{Column, Kind, Scalar, tuple};
-use embergrid_types::Result;
+use embergrid_types::{Error, Key, Result};
 use serde::{Deserialize, Serialize};
 
 /// Rows as [tuples](tuple), one after another. Nothing separates the rows, so a reader must know the number
@@ -40,6 +40,18 @@ impl Batch {
     /// The values of all rows.
     pub fn into_values(self) -> Bytes {
         self.values.freeze()
+    }
+
+    /// The keys in a batch of a subquery, which selects nothing else.
+    ///
+    /// # Errors
+    /// `internal` if the batch is of another statement.
+    pub fn keys(&self) -> Result<Vec<Key>> {
+        let to_key = |value| match value {
+            Scalar::Bytes(packed) => Ok(Key::from_packed(packed)?),
+            _ => Err(Error::internal("a row of the subquery is no key")),
+        };
+        tuple::values(&self.values)?.into_iter().map(to_key).collect()
     }
 
     pub(super) fn bytes(&self) -> usize {

@@ -27,6 +27,8 @@ pub struct Arguments {
     pub parameters: Parameters,
     /// The values of the calls of `predict` that read no column. They are run only once, before the query.
     pub predicted: Vec<(CallSite, Parameter)>,
+    /// The seed of `random()`.
+    pub seed: u64,
 }
 
 /// The part of the catalog that a query can name.

@@ -6,24 +6,49 @@ use embergrid_definitions::expr::{Direction, Expr};
 
 use super::{Access, Batch, Plan};
 
+/// The name of a step, and its detail.
+type Step = (&'static str, String);
+
 /// Describes a query as a result with a row for each step, and the text columns `step` and `detail`. `map` is
-/// `None` for a query without `FROM`.
-pub fn explain(plan: &Plan, map: Option<&Map>, partition_count: u16) -> (Vec<Column>, Batch) {
-    let select = plan.select();
+/// `None` for a query without `FROM`. If `plan` is that of a subquery, `outer` is that of the statement around
+/// it.
+pub fn explain(
+    plan: &Plan,
+    outer: Option<&Plan>,
+    map: Option<&Map>,
+    partition_count: u16,
+) -> (Vec<Column>, Batch) {
     let first_step = match map {
         Some(map) => {
-            let access = Access::choose(map, select.filter.as_ref(), partition_count);
+            let access = Access::choose(map, plan.select().filter.as_ref(), partition_count);
             read_step(&access, map, partition_count)
         }
         None => ("values", "one row".to_owned()),
     };
 
     let mut steps = vec![first_step];
+    steps.extend(steps_on_rows(plan));
+    if let Some(outer) = outer {
+        steps.push(("key lookup", "the rows of the subquery".to_owned()));
+        steps.extend(steps_on_rows(outer));
+    }
+
+    let rows = steps.iter().map(|(step, detail)| [Some(*step), Some(detail.as_str())]);
+    Batch::of_texts(["step", "detail"], rows)
+}
+
+/// The steps that follow the one that reads the rows.
+fn steps_on_rows(plan: &Plan) -> Vec<Step> {
+    let select = plan.select();
+    let mut steps = Vec::new();
     if let Some(filter) = &select.filter {
         steps.push(("filter", filter.text().to_owned()));
     }
     for predictor in plan.predictors() {
         steps.push(("predict", format!("{}@{}", predictor.version.name, predictor.version.version)));
+    }
+    if let Some(filter) = &select.scored_filter {
+        steps.push(("filter", filter.text().to_owned()));
     }
     if let Some(grouping) = &select.grouping {
         let keys: Vec<_> = grouping.keys.iter().map(Expr::text).collect();
@@ -45,14 +70,12 @@ pub fn explain(plan: &Plan, map: Option<&Map>, partition_count: u16) -> (Vec<Col
     if let Some(limit) = select.limit {
         steps.push(("limit", limit.to_string()));
     }
-
-    let rows = steps.iter().map(|(step, detail)| [Some(*step), Some(detail.as_str())]);
-    Batch::of_texts(["step", "detail"], rows)
+    steps
 }
 
 /// The name and the detail of the step that reads the rows. An *affinity* is the part of a key that chooses
 /// its partition, and names an entity such as a card.
-fn read_step(access: &Access, map: &Map, partition_count: u16) -> (&'static str, String) {
+fn read_step(access: &Access, map: &Map, partition_count: u16) -> Step {
     let partitions = format!("{} of {partition_count} partitions", access.partitions(partition_count).len());
     match access {
         Access::Entities(_) if map.has_affinity_index => ("index lookup", partitions),

@@ -9,6 +9,9 @@
 //! 4. On the coordinator, the node that the client has asked, the [`Merger`] combines the partial results,
 //!    and returns the result in [`Batch`]es.
 //!
+//! A statement over a subquery passes these steps twice, with two plans: the subquery finds the keys of its
+//! rows, which then are the access path of the outer statement.
+//!
 //! Two terms recur. A *tuple* is a sequence of values, encoded one after another with their types. A *step*
 //! is the unit in which work is charged to a `StepBudget`, which bounds the time for one row and for one page
 //! of a scan.

@@ -61,6 +61,8 @@ enum Attacher {
     ModelVersion(Arc<Compiled>),
     /// The result of a call of `predict`.
     Prediction(Predictor),
+    /// The row's packed key.
+    PackedKey,
 }
 
 /// The result of a query for some of the rows. A plan fills only one of the three parts.
@@ -130,7 +132,7 @@ impl Plan {
         context: &Context<'_>,
         arguments: &Arguments,
     ) -> Result<Staged<Plan, Predictor>> {
-        let Arguments { now, began_under, parameters, predicted } = arguments;
+        let Arguments { now, began_under, parameters, predicted, seed } = arguments;
         if let (Some(schema), Some(began_under)) = (context.map.and_then(Map::schema), began_under)
             && schema.has_moved_since(*began_under)
         {
@@ -140,7 +142,7 @@ impl Plan {
         }
 
         let scope = context.map.map_or(Scope::plain(None), Map::scope).with_now(Some(*now));
-        let statement = SelectContext { began_under: *began_under, models: context, predicted };
+        let statement = SelectContext { began_under: *began_under, models: context, predicted, seed: *seed };
         let select = match Select::compile(parsed, &scope.with_parameters(parameters), &statement)? {
             Staged::Ready(select) => select,
             Staged::Needs(site, prediction) => {
@@ -158,6 +160,7 @@ impl Plan {
                 Attachment::Prediction(prediction) => {
                     Attacher::Prediction(Predictor::new(prediction, context, schema)?)
                 }
+                Attachment::PackedKey => Attacher::PackedKey,
             });
         }
         let computed_features =
@@ -180,7 +183,7 @@ impl Plan {
     pub fn predictors(&self) -> impl Iterator<Item = &Predictor> {
         self.attachments.iter().filter_map(|attacher| match attacher {
             Attacher::Prediction(predictor) => Some(predictor),
-            Attacher::ModelVersion(_) => None,
+            Attacher::ModelVersion(_) | Attacher::PackedKey => None,
         })
     }
 
@@ -209,7 +212,9 @@ impl Plan {
     /// rows only one by one.
     pub fn batch_values(&self) -> Option<Vec<&Expr>> {
         let select = &*self.select;
-        if !self.attachments.is_empty() {
+
+        // The rows of a batch have no attachments. The packed key is needed only for the few that are kept.
+        if !self.attachments.iter().all(|attacher| matches!(attacher, Attacher::PackedKey)) {
             return None;
         }
         match &select.grouping {
@@ -264,7 +269,8 @@ impl Plan {
         })
     }
 
-    /// Adds a scored row to `partial`. Fails as [`add`](Self::add) does.
+    /// Adds a scored row to `partial`, unless a condition on its predictions excludes it. Fails as
+    /// [`add`](Self::add) does.
     pub fn add_candidate(
         &self,
         partial: &mut Partial,
@@ -272,7 +278,10 @@ impl Plan {
         steps: &StepBudget,
     ) -> Result<()> {
         let Candidate { record, predictions } = candidate;
-        self.with_row(record, predictions, steps, |row| self.accept(partial, row, record.key()))
+        self.with_row(record, predictions, steps, |row| match &self.select.scored_filter {
+            Some(filter) if !filter.matches(row)? => Ok(()),
+            _ => self.accept(partial, row, record.key()),
+        })
     }
 
     /// The only partial result of a `SELECT` without `FROM`, which reads one row without columns.
@@ -305,7 +314,7 @@ impl Plan {
 
     /// The values of a row's attachments. Its predictions are null until the models have run, which does no
     /// harm because `WHERE` cannot read them.
-    fn attached<'v>(&self, record: &Record, predictions: &'v [Value<'static>]) -> Vec<Value<'v>> {
+    fn attached<'v>(&self, record: &'v Record, predictions: &'v [Value<'static>]) -> Vec<Value<'v>> {
         let mut predictions = predictions.iter();
         let mut values = Vec::with_capacity(self.attachments.len());
         for attacher in &self.attachments {
@@ -314,6 +323,7 @@ impl Plan {
                 Attacher::Prediction(_) => {
                     predictions.next().map_or(Value::Null, |value| Value::from(value.scalar()))
                 }
+                Attacher::PackedKey => Value::Bytes(record.key().into()),
             });
         }
         values

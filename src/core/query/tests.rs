@@ -1,11 +1,11 @@
 //! Queries over rows in memory. `python/tests/test_sql_duckdb.py` compares generated ones with DuckDB.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use embergrid_api::resource::map::MapSpec;
 use embergrid_base::row::{Builder, Column, Kind, Parameter, Parameters, Scalar, VectorRef, tuple};
 use embergrid_catalog::{Map, MapKind};
-use embergrid_definitions::expr::{Staged, Statement, StepBudget};
+use embergrid_definitions::expr::{ParsedSelect, Staged, Statement, StepBudget};
 use embergrid_types::{Class, Epoch, Error, JoinId, Key, KeyRef, MapId, PartitionId, Result, SchemaId};
 use proptest::prelude::*;
 
@@ -66,17 +66,25 @@ fn rows(map: &Map) -> Vec<Record> {
     rows.into_iter().zip(1..).map(record).collect()
 }
 
+fn parse(text: &str) -> Result<Arc<ParsedSelect>> {
+    match Statement::parse(text)? {
+        Statement::Select(parsed) => Ok(parsed),
+        _ => Err(Error::invalid("it is no SELECT")),
+    }
+}
+
 fn plan(map: &Map, text: &str) -> Result<Plan> {
-    let Statement::Select(parsed) = Statement::parse(text)? else {
-        return Err(Error::invalid("it is no SELECT"));
-    };
+    compile(map, &*parse(text)?)
+}
+
+fn compile(map: &Map, parsed: &ParsedSelect) -> Result<Plan> {
     let model = |_: &str| Err(Error::invalid("there are no models"));
     let context = Context { map: parsed.map.as_ref().map(|_| map), bindings: &[], model: &model };
     let ids = Parameter::from(Vec::from_iter(5..50));
     let parameters =
         Parameters::from_iter([("two", 2.into()), ("ids", ids), ("none", Parameter::List(Vec::new()))]);
     match Plan::compile(
-        &parsed,
+        parsed,
         &context,
         &Arguments { began_under: Some(SchemaId(0)), parameters, ..Arguments::default() },
     )? {
@@ -98,17 +106,36 @@ fn run(text: &str, page_rows: usize) -> Result<String> {
 
 /// Runs a query on rows that arrive in this order.
 fn run_on(map: &Map, rows: &[Record], text: &str, page_rows: usize) -> Result<String> {
-    let plan = plan(map, text)?;
+    let parsed = parse(text)?;
+    let mut rows = rows.to_vec();
+    if let Some(subquery) = &parsed.subquery {
+        let plan = compile(map, subquery)?;
+        let mut keys = Vec::new();
+        for batch in merge(&plan, partials(&plan, &rows, page_rows)?)? {
+            keys.extend(batch.keys()?);
+        }
+        rows.retain(|row| keys.contains(&key_of(row)));
+    }
+
+    let plan = compile(map, &parsed)?;
+    merged(&plan, partials(&plan, &rows, page_rows)?)
+}
+
+fn partials(plan: &Plan, rows: &[Record], page_rows: usize) -> Result<Vec<Partial>> {
     let mut partials = Vec::new();
     for page in rows.chunks(page_rows) {
         let mut partial = Partial::default();
         page.iter().try_for_each(|row| plan.add(&mut partial, row, &StepBudget::for_row()))?;
         partials.push(partial);
     }
-    merged(&plan, partials)
+    Ok(partials)
 }
 
 fn merged(plan: &Plan, partials: Vec<Partial>) -> Result<String> {
+    Ok(shown(merge(plan, partials)?, plan.select().outputs.len()))
+}
+
+fn merge(plan: &Plan, partials: Vec<Partial>) -> Result<Vec<Batch>> {
     let mut merger = Merger::new(plan.clone().into());
     let mut batches = Vec::new();
     for partial in partials {
@@ -118,7 +145,7 @@ fn merged(plan: &Plan, partials: Vec<Partial>) -> Result<String> {
         batches.push(merger.drain(1)?);
     }
     assert_eq!(merger.bytes(), 0);
-    Ok(shown(batches, plan.select().outputs.len()))
+    Ok(batches)
 }
 
 /// Asserts that pages of one row each give `expected`, although the rows arrive in another order for each.
@@ -336,6 +363,113 @@ fn unsupported_sql_is_rejected() {
 }
 
 #[test]
+fn an_outer_statement_reads_the_rows_and_columns_of_its_subquery() {
+    for (text, expected) in [
+        ("SELECT * FROM (SELECT card, -id AS a FROM m ORDER BY a LIMIT :two)", "'' -6; 'b' -5"),
+        (
+            "SELECT s.id FROM (SELECT p.id FROM m p ORDER BY p.n LIMIT 3 OFFSET 1) AS s ORDER BY 1 DESC",
+            "6; 5; 4",
+        ),
+        ("SELECT id FROM (SELECT id FROM m ORDER BY ALL DESC LIMIT 3) LIMIT 1 OFFSET 1", "5"),
+        // The outer condition is applied after the inner limit.
+        ("SELECT id FROM (SELECT * FROM m WHERE id > 1 ORDER BY id LIMIT 3) WHERE id % 2 = 0", "2; 4"),
+        // A name means the map's column inside, and the subquery's outside.
+        ("SELECT id, n FROM (SELECT n AS id, id AS n FROM m WHERE id > 4 LIMIT 9) WHERE n = 5", "3 5"),
+        ("SELECT a + 1 AS id FROM (SELECT -id AS a FROM m LIMIT 3) ORDER BY id + a", "-2; -1; 0"),
+        ("SELECT id, id_1 FROM (SELECT id, -id AS id FROM m LIMIT 1)", "1 -1"),
+        (
+            "SELECT big, sum(id) FROM (SELECT id, id > 2 AS big FROM m LIMIT 5) GROUP BY big ORDER BY 1",
+            "false 3; true 12",
+        ),
+        ("SELECT DISTINCT card FROM (SELECT * FROM m ORDER BY id LIMIT 2)", "'a'"),
+        ("SELECT count(*) FROM (SELECT id FROM m LIMIT 0)", "0"),
+        ("SELECT a FROM (SELECT 6 / (id - 1) AS a FROM m ORDER BY id DESC LIMIT 2)", "1; 1"),
+    ] {
+        for page_rows in [1, 2, 6] {
+            assert_eq!(run(text, page_rows).as_deref(), Ok(expected), "{text}");
+        }
+    }
+}
+
+#[test]
+fn a_row_that_changes_between_the_phases_must_still_satisfy_the_subquery() {
+    let map = map("");
+    let outer = plan(&map, "SELECT id FROM (SELECT id FROM m WHERE n = 3 LIMIT 6) WHERE id < 6").unwrap();
+    assert_eq!(merged(&outer, partials(&outer, &rows(&map), 6).unwrap()).as_deref(), Ok("5"));
+}
+
+#[test]
+fn a_subquery_filters_and_sorts_in_batches() {
+    let map = map("");
+    let parsed = parse("SELECT id FROM (SELECT * FROM m ORDER BY l2_distance(v, [1, 2]) LIMIT 9)").unwrap();
+    assert!(compile(&map, parsed.subquery.as_ref().unwrap()).unwrap().batch_values().is_some());
+}
+
+#[test]
+fn unsupported_subqueries_are_rejected() {
+    let long =
+        format!("SELECT {} FROM (SELECT '{}' AS a FROM m LIMIT 1)", ["a"; 40].join(","), "a".repeat(8_000));
+    for (text, expected) in [
+        ("SELECT id FROM (SELECT id FROM m)", "needs a LIMIT"),
+        ("SELECT id FROM (SELECT id FROM m LIMIT 10001)", "at most 10000 rows"),
+        ("SELECT * FROM (SELECT count(*) FROM m LIMIT 1)", "cannot have aggregates"),
+        ("SELECT * FROM (SELECT DISTINCT card FROM m LIMIT 1)", "cannot have aggregates"),
+        ("SELECT * FROM (SELECT 1)", "expected FROM, found `)`"),
+        ("SELECT * FROM (SELECT id FROM m LIMIT 1", "expected `)` after the subquery"),
+        ("SELECT * FROM (SELECT * FROM (SELECT * FROM m LIMIT 2) LIMIT 1)", "not supported at column 31"),
+        ("SELECT * FROM (SELECT id FROM m LIMIT 1) WHERE id IN (SELECT id FROM m)", "outside of FROM"),
+        ("SELECT * FROM (SELECT id FROM m LIMIT 1), m", "joins"),
+        ("SELECT id FROM (SELECT id, absent FROM m LIMIT 1)", "there is no column `absent`"),
+        ("SELECT card FROM (SELECT id FROM m LIMIT 1)", "the subquery has no column `card` at column 8"),
+        ("SELECT __key FROM (SELECT * FROM m LIMIT 1)", "the subquery has no column `__key`"),
+        ("SELECT __model.b FROM (SELECT * FROM m LIMIT 1)", "the subquery has no column `__model.b`"),
+        ("SELECT m.id FROM (SELECT id FROM m LIMIT 1)", "there is no `m.id`"),
+        ("SELECT 1 FROM (SELECT s.id FROM m LIMIT 1) s", "there is no `s.id`"),
+        ("SELECT a, count(*) FROM (SELECT x + 1 AS a FROM m LIMIT 1)", "`a` is neither grouped"),
+        ("SELECT random() < 0.5 FROM m GROUP BY random() < 0.5", "give it a name with AS"),
+        ("SELECT id FROM m LIMIT random()", "a number of rows"),
+        (&long, "bytes of SQL"),
+    ] {
+        let error = run(text, 6).expect_err(text);
+        assert!(error.class == Class::Invalid && error.to_string().contains(expected), "{text}: {error}");
+    }
+}
+
+#[test]
+fn random_numbers_are_uniform_and_differ_for_each_row_and_call() {
+    let map = map("");
+    let store = store_of(&map, 1, (0..2_000).map(|_| ("", None, 0, None)));
+    let run = |text: &str| run_by_rows(&map, &store, text).unwrap();
+
+    // Two independent uniform numbers fall into each cell of a 2 by 5 grid 200 times, give or take 13.
+    let cells = "SELECT floor(2 * random()) AS a, floor(5 * random()) AS b, count(*) BETWEEN 150 AND 250 \
+                 FROM m GROUP BY a, b ORDER BY a, b";
+    let expected = Vec::from_iter((0..10).map(|cell| format!("{} {} true", cell / 5, cell % 5)));
+    assert_eq!(run(cells), expected.join("; "));
+    assert_eq!(run("SELECT count(DISTINCT random()), count_if(random() = random()) FROM m"), "2000 0");
+
+    // An alias has one value for a row, in both phases.
+    assert_eq!(run("SELECT random() < 0.5 AS heads FROM m ORDER BY heads DESC LIMIT 3"), "true; true; true");
+    let lowest =
+        "SELECT count_if(r = r), max(r) < 0.05 FROM (SELECT random() AS r FROM m ORDER BY r LIMIT 50)";
+    assert_eq!(run(lowest), "50 true");
+    assert_eq!(run("SELECT count(*) FROM (SELECT id FROM m WHERE random() < 0.5 LIMIT 50)"), "50");
+}
+
+#[test]
+fn rows_with_one_key_and_different_affinities_draw_different_numbers() {
+    let map = map(", affinity = 'card'");
+    let record = |card: &str| {
+        let mut row = Builder::new(map.schema().unwrap());
+        row.set(0, Scalar::Str(card)).unwrap();
+        row.set(2, Scalar::I64(0)).unwrap();
+        Record::of(Key::new(KeyRef::I64(1), Some(card.as_bytes())).unwrap().packed(), &row.finish().unwrap())
+    };
+    let rows = ["a", "b", "c"].map(record);
+    assert_eq!(run_on(&map, &rows, "SELECT count(DISTINCT random()) FROM m", 1).as_deref(), Ok("3"));
+}
+
+#[test]
 fn a_select_without_a_map_has_one_row() {
     for (text, expected) in [
         ("SELECT 1, :two", "1 2"),
@@ -343,6 +477,7 @@ fn a_select_without_a_map_has_one_row() {
         ("SELECT count(*) WHERE FALSE", "0"),
         ("SELECT 1 WHERE FALSE", ""),
         ("SELECT 1 OFFSET 1", ""),
+        ("SELECT random() BETWEEN 0 AND 1, random() = random()", "true false"),
     ] {
         let plan = plan(&map(""), text).unwrap();
         let width = plan.select().outputs.len();
@@ -388,7 +523,7 @@ fn conditions_on_key_and_affinity_narrow_the_access() {
     ] {
         let map = map(key);
         let plan = plan(&map, &format!("SELECT id FROM m WHERE {condition}")).unwrap();
-        let steps = shown(vec![explain(&plan, Some(&map), 271).1], 2);
+        let steps = shown(vec![explain(&plan, None, Some(&map), 271).1], 2);
         assert!(steps.starts_with(expected), "{condition}: {steps}");
     }
 }
@@ -501,6 +636,8 @@ fn batches_leave_few_rows_to_the_interpreter() {
         ("SELECT id FROM m ORDER BY card LIMIT 10", 250),
         ("SELECT median(x) FROM m WHERE n = 3", 500),
         ("SELECT * FROM m WHERE x = 17", 1),
+        ("SELECT id FROM m ORDER BY random() LIMIT 10", 250),
+        ("SELECT count(*), max(random()) FROM m WHERE random() < 0.5", 64),
     ] {
         let (result, interpreted) = run_in_batches(&map, &store, text).unwrap();
         assert_eq!(Ok(result), run_by_rows(&map, &store, text), "{text}");

@@ -18,6 +18,8 @@ pub enum Attachment {
     ModelVersion(String),
     /// A call of `predict`. It runs for the rows that satisfy `WHERE`, so that clause cannot read it.
     Prediction(Prediction),
+    /// The row's packed key, which unlike `__key` includes its affinity. It is the result of a subquery.
+    PackedKey,
 }
 
 /// A call of `predict`.
@@ -55,7 +57,7 @@ impl Attachment {
     pub fn computed_features(&self) -> impl Iterator<Item = &Expr> {
         let features: &[(String, Expr)] = match self {
             Attachment::Prediction(prediction) => &prediction.features,
-            Attachment::ModelVersion(_) => &[],
+            Attachment::ModelVersion(_) | Attachment::PackedKey => &[],
         };
         features
             .iter()

@@ -18,6 +18,7 @@ use super::{
     like::Pattern,
     math::Math,
     node::{Comparison, Node},
+    random,
     record::{Demand, compare_fields},
     regex::Regex,
     scope::RowInput,
@@ -40,6 +41,10 @@ pub(super) enum Function {
     Vector(VectorFunction),
     /// Unary minus.
     Negate,
+    /// `RANDOM`, with the seed of this call. Its arguments identify the row.
+    Random {
+        seed: u64,
+    },
     /// `[NOT] IN` with a long list of constants.
     In {
         set: Arc<ConstantSet>,
@@ -120,6 +125,7 @@ impl Function {
             (Function::Vector(function), arguments) => function.call(arguments, row_input),
             (Function::Negate, [Int(number)]) => number.checked_neg().map(Int).ok_or(Fault::Overflow),
             (Function::Negate, [Float(number)]) => Ok(Float(-*number)),
+            (Function::Random { seed }, identity) => random::draw(*seed, identity, row_input).map(Float),
 
             // Comparisons.
             (Function::In { set, negated }, [value]) => {

@@ -32,6 +32,8 @@ pub(super) enum Callee {
     NullIf,
     /// The constant π.
     Pi,
+    /// A random number for each row of a query.
+    Random,
     /// A search for a regular expression.
     Regex,
     /// The part of a text that a regular expression finds.
@@ -88,6 +90,7 @@ impl Callee {
             | Callee::Now
             | Callee::NullIf
             | Callee::Pi
+            | Callee::Random
             | Callee::ToVector
             | Callee::Try => return None,
         })
@@ -304,6 +307,12 @@ pub(super) const TABLE: &[Entry] = &[
     entry(&["pi"], Callee::Pi, "PI()", "the constant pi"),
     entry(&["power", "pow"], Callee::Math(Math::Power), "POWER(x, y)", "x to the power of y"),
     entry(&["radians"], Callee::Math(Math::Radians), "RADIANS(x)", "x converted from degrees to radians"),
+    entry(
+        &["random"],
+        Callee::Random,
+        "RANDOM()",
+        "a [random number](queries.md#random-numbers) that is at least 0 and less than 1; only in a `SELECT`",
+    ),
     entry(
         &["regexp_extract"],
         Callee::RegexExtract,

@@ -43,6 +43,7 @@ mod parse;
 mod periodic;
 mod predicate;
 mod program;
+mod random;
 mod record;
 mod regex;
 mod scope;

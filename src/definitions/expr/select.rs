@@ -17,6 +17,9 @@ pub struct Select {
     pub attachments: Vec<Attachment>,
     /// `WHERE`.
     pub filter: Option<Predicate>,
+    /// The `WHERE` of a statement over a subquery, if it reads a prediction. It is tested after the models
+    /// have run, and `filter` has only the subquery's condition.
+    pub scored_filter: Option<Predicate>,
     /// Present with `GROUP BY`, `HAVING`, `DISTINCT` or an aggregate.
     pub grouping: Option<Grouping>,
     /// `ORDER BY`.
@@ -43,6 +46,8 @@ pub struct SelectContext<'a> {
     pub models: &'a dyn Models,
     /// The results of the calls of `predict` that read no column and have already run. See [`Staged`].
     pub predicted: &'a [(CallSite, Parameter)],
+    /// The seed of `random()`.
+    pub seed: u64,
 }
 
 /// The outcome of a compilation that may have to wait for a model.
@@ -60,6 +65,9 @@ pub enum Staged<T, P> {
 
 impl Select {
     /// Resolves the names of a statement, and checks its types.
+    ///
+    /// A [subquery](ParsedSelect::subquery) is compiled by a call of its own, and selects only the packed keys
+    /// of its rows. The statement around it must be run on the rows with these keys, and on no others.
     ///
     /// # Errors
     /// `invalid` for an unknown name, a wrong type, a misplaced aggregate, or a column that is neither

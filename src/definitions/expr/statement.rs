@@ -22,11 +22,13 @@ use super::{
 };
 
 /// The hint of a syntax error.
-const GRAMMAR: &str = "a statement is [EXPLAIN] SELECT [DISTINCT] .. [FROM map] [WHERE ..] [GROUP BY ..] \
-    [HAVING ..] [ORDER BY ..] [LIMIT n] [OFFSET n], SHOW TABLES, or DESCRIBE map";
+const GRAMMAR: &str = "a statement is [EXPLAIN] SELECT [DISTINCT] .. [FROM map | FROM (SELECT ..)] \
+    [WHERE ..] [GROUP BY ..] [HAVING ..] [ORDER BY ..] [LIMIT n] [OFFSET n], SHOW TABLES, or DESCRIBE map";
 /// The hint for SQL that is valid but not supported, such as a join.
-const ONE_MAP: &str = "a query reads one map, without joins, subqueries or window functions; in Python, \
-                       `grid.duckdb()` gives a DuckDB connection in which every map is a table";
+const ONE_MAP: &str = "a query reads one map, or one subquery over a map, as in FROM (SELECT .. LIMIT 200); \
+    in Python, `grid.duckdb()` gives a DuckDB connection in which every map is a table";
+/// The qualifier of a subquery without an alias.
+const UNNAMED_SUBQUERY: &str = "subquery";
 /// The words that are an alias only after `AS` or in quotes: they may begin a clause, or continue an
 /// expression in other dialects.
 const RESERVED: &str = "AND AS BY CROSS EXCEPT EXCLUDE FETCH FILTER FOR FROM FULL GROUP HAVING INNER \
@@ -49,14 +51,18 @@ pub enum Statement {
 /// A `SELECT` whose names are not resolved yet.
 #[derive(Debug)]
 pub struct ParsedSelect {
-    /// The name after `FROM`.
+    /// The name after `FROM`, here or in the subquery.
     pub map: Option<String>,
+    /// The statement in `FROM (SELECT ..)`, which has no subquery itself.
+    pub subquery: Option<Arc<ParsedSelect>>,
     /// The names of the parameters that it uses.
     pub parameters: BTreeSet<String>,
     /// Whether it calls `predict`, which also reads the parameters that are named like its model's features.
     pub calls_predict: bool,
-    /// The alias of the map, as in `FROM payments p`.
+    /// The alias of the map or the subquery, as in `FROM payments p`.
     alias: Option<String>,
+    /// Whether it is the subquery of another statement.
+    pub(super) is_subquery: bool,
     pub(super) is_distinct: bool,
     pub(super) items: Vec<Item>,
     pub(super) filter: Option<Term>,
@@ -70,12 +76,14 @@ pub struct ParsedSelect {
 impl ParsedSelect {
     /// Whether it reads all rows of a map, whatever its parameters are.
     pub fn is_full_scan(&self) -> bool {
-        self.map.is_some() && self.filter.is_none()
+        let first_phase = self.subquery.as_deref().unwrap_or(self);
+        first_phase.map.is_some() && first_phase.filter.is_none()
     }
 
     /// The name that qualifies a column, as `p` does in `p.amount`: the map's alias, or else its name.
     pub(super) fn qualifier(&self) -> Option<&str> {
-        self.alias.as_deref().or(self.map.as_deref())
+        let name = if self.subquery.is_some() { Some(UNNAMED_SUBQUERY) } else { self.map.as_deref() };
+        self.alias.as_deref().or(name)
     }
 }
 
@@ -118,7 +126,7 @@ impl Statement {
     /// `invalid`, with the position, for a syntax error and for all SQL that is not supported.
     pub fn parse(text: &str) -> Result<Statement> {
         let dialect = Sql::default();
-        let mut clauses = Clauses { parser: parser(text, &dialect)? };
+        let mut clauses = Clauses { parser: parser(text, &dialect)?, is_in_subquery: false };
         clauses.reject_windows()?;
 
         // A join or a subquery causes a syntax error. Naming the construct is more helpful than that error.
@@ -147,6 +155,8 @@ fn hint_for_write(verb: &Token) -> Option<&'static str> {
 struct Clauses<'a> {
     /// Holds the tokens and the position in them, and reads the expressions.
     parser: Parser<'a>,
+    /// Whether the position is within the parentheses of `FROM (SELECT ..)`.
+    is_in_subquery: bool,
 }
 
 impl Clauses<'_> {
@@ -178,7 +188,18 @@ impl Clauses<'_> {
         }
         let items = self.list(Self::item)?;
 
-        let map = if self.accept("FROM") { Some(self.map_name()?) } else { None };
+        let mut map = None;
+        let mut subquery = None;
+        if self.is_in_subquery {
+            self.expect("FROM")?;
+            map = Some(self.map_name()?);
+        } else if self.accept("FROM") {
+            subquery = self.subquery()?;
+            map = match &subquery {
+                Some(subquery) => subquery.map.clone(),
+                None => Some(self.map_name()?),
+            };
+        }
         let alias = if map.is_some() { self.alias("a name for the map")? } else { None };
         // `FROM a, b` is a join too.
         if *self.peek() == Token::Comma {
@@ -199,9 +220,11 @@ impl Clauses<'_> {
 
         Ok(ParsedSelect {
             map,
+            subquery,
             parameters: self.parameters(),
             calls_predict: self.has_called("predict"),
             alias,
+            is_subquery: self.is_in_subquery,
             is_distinct,
             items,
             filter,
@@ -211,6 +234,22 @@ impl Clauses<'_> {
             limit,
             offset,
         })
+    }
+
+    /// `[(SELECT ..)]`.
+    fn subquery(&mut self) -> Result<Option<Arc<ParsedSelect>>> {
+        if !self.parser.consume_token(&Token::LParen) {
+            return Ok(None);
+        }
+
+        self.is_in_subquery = true;
+        let select = self.select()?;
+        self.is_in_subquery = false;
+
+        if !self.parser.consume_token(&Token::RParen) {
+            return Err(self.expected("`)` after the subquery"));
+        }
+        Ok(Some(select.into()))
     }
 
     /// The names of the placeholders `:name` that have been read so far.
@@ -437,13 +476,22 @@ impl Clauses<'_> {
         Ok(())
     }
 
-    /// The error for a statement that has a `JOIN` or a second `SELECT`; `None` if it has neither.
+    /// The error for a statement that has a `JOIN` or a misplaced `SELECT`; `None` if it has neither.
     fn join_or_subquery_error(&self) -> Option<Error> {
         if let Some(join) = self.tokens().find(|next| is_word(&next.token, "JOIN")) {
             return Some(unsupported("joins", join));
         }
-        let second_select = self.tokens().filter(|next| is_word(&next.token, "SELECT")).nth(1)?;
-        Some(unsupported("subqueries and unions", second_select))
+
+        // The statement may have one subquery, directly after `FROM (`.
+        let tokens: Vec<&TokenWithSpan> = self.tokens().collect();
+        let follows_from = |index: usize| match tokens[..index] {
+            [.., from, open] => is_word(&from.token, "FROM") && open.token == Token::LParen,
+            _ => false,
+        };
+        let mut selects = (0..tokens.len()).filter(|index| is_word(&tokens[*index].token, "SELECT"));
+        let second = selects.nth(1)?;
+        let misplaced = if follows_from(second) { selects.next()? } else { second };
+        Some(unsupported("unions, nested subqueries and subqueries outside of FROM", tokens[misplaced]))
     }
 }
 

@@ -90,13 +90,12 @@ impl<S: Scanner> DistributedScan<S> {
             partitions: partitions.len() as u32,
         };
 
-        let mut fan_out = FanOut::new(partitions, RETRY_FOR);
         let mut scan = DistributedScan {
             memory: grid.budget().reservation(MemoryOwner::Queries, caller.tenant()),
             scan_bytes: 0,
             request_bytes: 0,
             is_streaming: false,
-            queued: fan_out.assign(&grid.primaries(), grid.mono_us())?,
+            queued: BTreeMap::new(),
             open: scans.open.begin(subject, allowance(&grid), service.limits.slow_query_ms),
             scan: Arc::new(scan),
             positions: BTreeMap::new(),
@@ -104,13 +103,36 @@ impl<S: Scanner> DistributedScan<S> {
             reads: JoinSet::new(),
             grid,
             scans,
-            fan_out,
+            fan_out: FanOut::new(partitions, RETRY_FOR),
         };
+        scan.begin()?;
+        Ok(scan)
+    }
+
+    /// Ends the present scan, and runs another one as the same query: with the same entry in the registry, and
+    /// the same reservation. No rows may have left for the client yet.
+    pub(super) fn continue_with(&mut self, scan: CompiledScan<S>) -> Result<()> {
+        // A scan that has reached its limit may still have reads in flight. This cancels them.
+        self.reads = JoinSet::new();
+        self.busy.clear();
+        self.positions.clear();
+        self.is_streaming = false;
+
+        let partitions = scan.access.partitions(self.grid.partition_count());
+        self.open.running.add_partitions(partitions.len());
+        self.fan_out = FanOut::new(partitions, RETRY_FOR);
+        self.scan = Arc::new(scan);
+        self.begin()
+    }
+
+    /// Assigns all partitions to their nodes, and reserves the memory for the first requests and pages.
+    fn begin(&mut self) -> Result<()> {
+        self.queued = self.fan_out.assign(&self.grid.primaries(), self.grid.mono_us())?;
 
         // Each request to another node holds the parameters twice: in itself, and in its encoded message.
-        let other_nodes = scan.queued.keys().filter(|node| **node != scan.grid.me()).count();
-        scan.request_bytes = other_nodes * scan.max_reads() * 2 * S::compile_bytes(&scan.scan.spec);
-        scan.reserve_pages(scan.page_bytes()).map(|()| scan)
+        let other_nodes = self.queued.keys().filter(|node| **node != self.grid.me()).count();
+        self.request_bytes = other_nodes * self.max_reads() * 2 * S::compile_bytes(&self.scan.spec);
+        self.reserve_pages(self.page_bytes())
     }
 
     /// Grows the reservation to cover the plan, the requests, and `bytes` of pages.

@@ -3,16 +3,20 @@
 //! This runs at the node that was asked. It feeds the pages of a [`DistributedScan`] to a [`Merger`]. Plain
 //! rows pass through as they arrive; groups and sorted rows are collected, and drained once the scan has
 //! ended.
+//!
+//! A statement over a subquery has two phases. The rows of the first are keys, which stay here. When all are
+//! known, the same [`DistributedScan`] runs the outer statement on the rows with these keys.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use bytes::{Bytes, BytesMut};
 use embergrid_control::task_error;
 use embergrid_core::{
     partition::MapView,
-    query::{Batch, Merger},
+    query::{Batch, Merger, Plan},
 };
-use embergrid_types::{Error, Result};
+use embergrid_node::runtime::Grid;
+use embergrid_types::{Error, Key, Result};
 use futures_util::{
     StreamExt, TryStreamExt,
     stream::{BoxStream, empty},
@@ -21,9 +25,10 @@ use tokio::{sync::mpsc, task::spawn_blocking, time::timeout};
 
 use super::{
     distributed::DistributedScan,
+    prepare::PreparedScan,
     ranking::RankingLimit,
     scanner::CompiledScan,
-    select::{SelectPage, SelectScanner},
+    select::{SelectPage, SelectScanner, SelectSpec, key_bytes},
     task::{self, within_time_limit},
 };
 use crate::{
@@ -45,15 +50,13 @@ const MAX_STALL: Duration = Duration::from_secs(60);
 pub(super) async fn start(
     service: &Service,
     caller: &Caller,
-    map: &MapView,
-    scan: CompiledScan<SelectScanner>,
+    prepared: PreparedScan,
 ) -> Result<(Bytes, BoxStream<'static, Result<Bytes>>)> {
-    // "Lookup" here means a point read: the rows are found by their keys or by an index.
-    let is_lookup = scan.access.is_lookup(&map.map);
-    let mut merge = Merge::new(service, caller, scan)?;
+    let is_point_read = prepared.is_point_read();
+    let mut merge = Merge::new(service, caller, prepared)?;
     let mut first = BytesMut::new();
 
-    if is_lookup {
+    if is_point_read {
         let is_complete = tokio::select! {
             biased;
             filled = within_time_limit(service.limits, merge.fill(&mut first)) => filled?,
@@ -81,16 +84,41 @@ struct Merge {
     merger: Option<Merger>,
     /// The limit on the time of models; `None` if the statement runs none.
     limit: Option<RankingLimit>,
+    /// Present while the scan is that of a subquery.
+    outer: Option<OuterStatement>,
+}
+
+/// A statement that waits for the keys of its subquery.
+struct OuterStatement {
+    grid: Grid,
+    /// The map as the plan was compiled for it.
+    map: Arc<MapView>,
+    plan: Plan,
+    limit: Option<RankingLimit>,
+    /// The keys that the subquery has found so far.
+    keys: Vec<Key>,
+    key_bytes: usize,
 }
 
 impl Merge {
-    fn new(service: &Service, caller: &Caller, scan: CompiledScan<SelectScanner>) -> Result<Merge> {
+    fn new(service: &Service, caller: &Caller, prepared: PreparedScan) -> Result<Merge> {
+        let PreparedScan { map, scan, outer } = prepared;
+        let outer = outer.map(|plan| OuterStatement {
+            grid: service.grid.clone(),
+            map,
+            limit: RankingLimit::of(&plan, service, caller),
+            plan,
+            keys: Vec::new(),
+            key_bytes: 0,
+        });
+
         let plan = scan.scanner.plan.clone();
         Ok(Merge {
             scan: DistributedScan::new(service, caller, scan)?,
             is_scanned: false,
             limit: RankingLimit::of(&plan, service, caller),
             merger: Some(Merger::new(plan)),
+            outer,
         })
     }
 
@@ -121,6 +149,36 @@ impl Merge {
 
     /// Does the next piece of work. Returns its rows, which may be none, or `None` at the end.
     async fn next(&mut self) -> Result<Option<Batch>> {
+        let batch = self.next_of_phase().await?;
+        let Some(mut outer) = self.outer.take() else { return Ok(batch) };
+
+        match batch {
+            Some(batch) => {
+                let keys = batch.keys()?;
+                outer.key_bytes += key_bytes(&keys);
+                outer.keys.extend(keys);
+                self.scan.reserve_merged(self.merger()?.bytes() + outer.key_bytes)?;
+                self.outer = Some(outer);
+            }
+            None => self.begin_outer(outer)?,
+        }
+        Ok(Some(Batch::default()))
+    }
+
+    /// Begins the second phase, once the subquery has ended.
+    fn begin_outer(&mut self, outer: OuterStatement) -> Result<()> {
+        let OuterStatement { grid, map, plan, limit, keys, .. } = outer;
+        let spec = SelectSpec { subquery_keys: Some(keys), ..self.scan.compiled().spec.clone() };
+        let scanner = SelectScanner::new(&grid, plan, &spec);
+
+        self.is_scanned = false;
+        self.merger = Some(Merger::new(scanner.plan.clone()));
+        self.limit = limit;
+        self.scan.continue_with(CompiledScan::new(&grid, &map.map, scanner, spec))
+    }
+
+    /// Like [`next`](Self::next), for the subquery or the outer statement alone.
+    async fn next_of_phase(&mut self) -> Result<Option<Batch>> {
         if !self.is_scanned {
             let rows_wanted = self.merger()?.rows_wanted();
             match self.scan.next(rows_wanted).await? {

@@ -7,11 +7,11 @@
 
 use std::{cell::RefCell, collections::BTreeSet, sync::Arc};
 
-use embergrid_base::row::{Builder, Parameter};
-use embergrid_catalog::{Action, Catalog, Map, supervisor::MemoryOwner};
+use embergrid_base::row::{Builder, Column, Parameter};
+use embergrid_catalog::{Action, Catalog, supervisor::MemoryOwner};
 use embergrid_core::{
     partition::MapView,
-    query::{Arguments, Context, Plan, Predictor, model_reference},
+    query::{Arguments, Batch, Context, Plan, Predictor, explain, model_reference},
     store::Record,
 };
 use embergrid_definitions::expr::{ParsedSelect, Staged};
@@ -30,7 +30,23 @@ use crate::{access::Caller, flow_control::offload::offload, service::Service};
 pub(super) enum PreparedSelect {
     /// It has no `FROM`.
     Constant(Plan, SelectSpec),
-    Scan(Arc<MapView>, CompiledScan<SelectScanner>),
+    Scan(PreparedScan),
+}
+
+/// A compiled `SELECT` over a map.
+pub(super) struct PreparedScan {
+    pub(super) map: Arc<MapView>,
+    /// The scan to begin with: the subquery's, if the statement has one.
+    pub(super) scan: CompiledScan<SelectScanner>,
+    /// The plan of the statement around the subquery.
+    pub(super) outer: Option<Plan>,
+}
+
+impl PreparedScan {
+    /// Whether it is a point read: it finds its rows by their keys or by an index.
+    pub(super) fn is_point_read(&self) -> bool {
+        self.scan.access.is_lookup(&self.map.map)
+    }
 }
 
 /// A `SELECT` between the stages of its compilation. It owns all that it reads, so that another thread can
@@ -63,17 +79,27 @@ impl Compilation {
         };
 
         let context = Context { map: map.map(|map| &*map.map), bindings, model: &model };
-        let plan = match Plan::compile(&self.parsed, &context, &self.spec.arguments)? {
+        let compile = |parsed: &ParsedSelect| Plan::compile(parsed, &context, &self.spec.arguments);
+        let plan = match compile(self.parsed.subquery.as_deref().unwrap_or(&self.parsed))? {
             Staged::Ready(plan) => plan,
             Staged::Needs(site, predictor) => return Ok(Staged::Needs(site, (predictor, self))),
         };
+
+        // The outer statement is compiled now too, so that it fails before the subquery has run.
+        let mut outer = None;
+        if self.parsed.subquery.is_some() {
+            match compile(&self.parsed)? {
+                Staged::Ready(plan) => outer = Some(plan),
+                Staged::Needs(site, predictor) => return Ok(Staged::Needs(site, (predictor, self))),
+            }
+        }
 
         self.spec.models = models.take();
         let Compilation { grid, map, spec, .. } = *self;
         Ok(Staged::Ready(match map {
             Some(map) => {
                 let scan = CompiledScan::new(&grid, &map.map, SelectScanner::new(&grid, plan, &spec), spec);
-                PreparedSelect::Scan(map, scan)
+                PreparedSelect::Scan(PreparedScan { map, scan, outer })
             }
             None => PreparedSelect::Constant(plan, spec),
         }))
@@ -81,20 +107,31 @@ impl Compilation {
 }
 
 impl PreparedSelect {
+    /// The plan that gives the result.
     pub(super) fn plan(&self) -> &Plan {
         match self {
             PreparedSelect::Constant(plan, _) => plan,
-            PreparedSelect::Scan(_, scan) => &scan.scanner.plan,
+            PreparedSelect::Scan(PreparedScan { outer: Some(plan), .. }) => plan,
+            PreparedSelect::Scan(PreparedScan { scan, .. }) => &scan.scanner.plan,
         }
     }
 
-    pub(super) fn map(&self) -> Option<&Map> {
-        if let PreparedSelect::Scan(map, _) = self { Some(&map.map) } else { None }
+    /// The result of `EXPLAIN`.
+    pub(super) fn explain(&self, partition_count: u16) -> (Vec<Column>, Batch) {
+        match self {
+            PreparedSelect::Constant(plan, _) => explain(plan, None, None, partition_count),
+            PreparedSelect::Scan(PreparedScan { map, scan, outer }) => {
+                explain(&scan.scanner.plan, outer.as_ref(), Some(&map.map), partition_count)
+            }
+        }
     }
 
     /// The versions of its models, each as `name@version`.
     pub(super) fn models(&self) -> Vec<String> {
-        let (PreparedSelect::Constant(_, spec) | PreparedSelect::Scan(_, CompiledScan { spec, .. })) = self;
+        let spec = match self {
+            PreparedSelect::Constant(_, spec) => spec,
+            PreparedSelect::Scan(prepared) => &prepared.scan.spec,
+        };
         let versions: BTreeSet<_> = spec.models.iter().map(|model| model.version.clone()).collect();
         versions.into_iter().collect()
     }
@@ -140,10 +177,11 @@ impl Service {
             now: self.grid.cluster_time(),
             began_under: map.as_ref().and_then(|map| schema_id(&map.map)),
             predicted: Vec::new(),
+            seed: fastrand::u64(..),
         };
 
         let grid = self.grid.clone();
-        let spec = SelectSpec { statement, arguments, models: Vec::new() };
+        let spec = SelectSpec { statement, arguments, models: Vec::new(), subquery_keys: None };
         let mut compilation =
             Box::new(Compilation { catalog, grid, caller: caller.clone(), parsed, map, spec });
 

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use embergrid_api::report::query::QueryKind;
 use embergrid_core::{partition::MapView, query::Plan, store::Record};
 use embergrid_definitions::expr::{Predicate, StepBudget};
-use embergrid_types::{Error, Result};
+use embergrid_types::{Error, Key, Result};
 
 use super::{
     distributed::DistributedScan,
@@ -108,6 +108,10 @@ impl Scanner for Candidates {
 
     fn condition(&self) -> Option<&Predicate> {
         self.0.condition()
+    }
+
+    fn keys(spec: &SelectSpec) -> Option<&[Key]> {
+        SelectScanner::keys(spec)
     }
 
     fn is_blocking(&self) -> bool {

@@ -61,6 +61,8 @@ pub(super) struct Running {
     pub(super) subject: Subject,
     /// It counts from the start of the query.
     clock: Clock,
+    /// The partitions of the second phase of a statement with a subquery, once that has begun.
+    added_partitions: AtomicU32,
     partitions_done: AtomicU32,
     cancelled: CancellationToken,
     /// The name of the user who has cancelled it. Unset in a cluster without users.
@@ -73,6 +75,7 @@ impl Running {
             id: QueryId(fastrand::u64(..)),
             subject,
             clock: Clock::start(),
+            added_partitions: AtomicU32::new(0),
             partitions_done: AtomicU32::new(0),
             cancelled: CancellationToken::new(),
             cancelled_by: OnceLock::new(),
@@ -82,6 +85,11 @@ impl Running {
     /// The time since its start.
     pub(super) fn age(&self) -> Duration {
         Duration::from_micros(self.clock.mono_us())
+    }
+
+    /// Records that the query has to read `partitions` in addition to those of its subject.
+    pub(super) fn add_partitions(&self, partitions: usize) {
+        self.added_partitions.fetch_add(partitions as u32, Relaxed);
     }
 
     /// Records that `partitions` further partitions have been read to their end.
@@ -125,7 +133,7 @@ impl Running {
             text: masked.trim().chars().take(MAX_SHOWN_CHARS).collect(),
             seconds: self.age().as_secs_f64(),
             partitions_done: self.partitions_done.load(Relaxed),
-            partitions: *partitions,
+            partitions: partitions + self.added_partitions.load(Relaxed),
         }
     }
 }

@@ -34,6 +34,11 @@ pub(super) trait Scanner: Sized + Send + Sync + 'static {
     /// The condition that [`add`](Self::add) applies.
     fn condition(&self) -> Option<&Predicate>;
 
+    /// The keys of the only rows to read, if the spec lists them. Otherwise the condition chooses the rows.
+    fn keys(_: &Self::Spec) -> Option<&[Key]> {
+        None
+    }
+
     /// Whether the client gets nothing until all pages are merged, as with groups or sorted rows.
     fn is_blocking(&self) -> bool;
 
@@ -152,7 +157,10 @@ impl<S: Scanner> CompiledScan<S> {
 
     /// Takes a scanner that was compiled for `map` from `spec`.
     pub(super) fn new(grid: &Grid, map: &Map, scanner: S, spec: S::Spec) -> Self {
-        let access = Access::choose(map, scanner.condition(), grid.partition_count());
+        let access = match S::keys(&spec) {
+            Some(keys) => Access::of_keys(keys, grid.partition_count()),
+            None => Access::choose(map, scanner.condition(), grid.partition_count()),
+        };
         CompiledScan { map: map.id, spec, scanner, access, schema: map.schema().cloned() }
     }
 

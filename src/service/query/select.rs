@@ -42,6 +42,13 @@ pub(super) struct SelectSpec {
     pub(super) statement: String,
     pub(super) arguments: Arguments,
     pub(super) models: Vec<PinnedModel>,
+    /// The keys that the statement's subquery has found. Until they are known, the plan is the subquery's.
+    pub(super) subquery_keys: Option<Vec<Key>>,
+}
+
+/// An upper bound on the memory of keys, in bytes.
+pub(super) fn key_bytes(keys: &[Key]) -> usize {
+    keys.iter().map(|key| size_of::<Key>() + key.packed().len()).sum()
 }
 
 /// A plan at one node.
@@ -107,7 +114,11 @@ impl Scanner for SelectScanner {
         let context = Context { map: Some(&map.map), bindings: &map.bindings, model: &model };
         let statement = node.scans.statements.parse(&spec.statement)?;
         let Statement::Select(parsed) = &*statement else { return Err(unlike()) };
-        match Plan::compile(parsed, &context, &spec.arguments)? {
+        let phase = match &parsed.subquery {
+            Some(subquery) if spec.subquery_keys.is_none() => subquery,
+            _ => parsed,
+        };
+        match Plan::compile(phase, &context, &spec.arguments)? {
             Staged::Ready(plan) => Ok(SelectScanner::new(node.grid, plan, spec)),
             Staged::Needs(..) => Err(unlike()),
         }
@@ -115,6 +126,10 @@ impl Scanner for SelectScanner {
 
     fn condition(&self) -> Option<&Predicate> {
         self.plan.select().filter.as_ref()
+    }
+
+    fn keys(spec: &SelectSpec) -> Option<&[Key]> {
+        spec.subquery_keys.as_deref()
     }
 
     fn is_blocking(&self) -> bool {
@@ -126,13 +141,11 @@ impl Scanner for SelectScanner {
     }
 
     fn compile_bytes(spec: &SelectSpec) -> usize {
-        spec.arguments.parameters.bytes()
+        spec.arguments.parameters.bytes() + Self::keys(spec).map_or(0, key_bytes)
     }
 
     fn plan_bytes(&self, spec: &SelectSpec) -> usize {
-        compiled_bytes(&spec.statement)
-            + spec.arguments.parameters.bytes()
-            + self.plan.select().parameter_bytes
+        compiled_bytes(&spec.statement) + Self::compile_bytes(spec) + self.plan.select().parameter_bytes
     }
 
     fn bytes(page: &SelectPage) -> usize {

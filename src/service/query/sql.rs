@@ -10,7 +10,7 @@ use embergrid_base::row::{Column, Parameters};
 use embergrid_catalog::Action;
 use embergrid_core::{
     partition::MapView,
-    query::{Batch, Merger, describe, explain, show_tables},
+    query::{Batch, Merger, describe, show_tables},
 };
 use embergrid_definitions::expr::{Statement, mask_literals};
 use embergrid_types::{Key, Result};
@@ -112,8 +112,8 @@ impl Service {
 
         let prepared = self.prepare_sql(caller, &statement, query).await?;
         if let Prepared::Select(select) = &prepared
-            && let PreparedSelect::Scan(map, scan) = &**select
-            && !scan.access.is_lookup(&map.map)
+            && let PreparedSelect::Scan(scan) = &**select
+            && !scan.is_point_read()
         {
             return Ok(None);
         }
@@ -143,9 +143,10 @@ impl Service {
                         self.check_answer(caller, row.len())?;
                         (row, rest)
                     }
-                    PreparedSelect::Scan(map, scan) => {
-                        caller.note_scan(CALL, &map.map.name, || mask_literals(&scan.spec.statement));
-                        merge::start(self, caller, &map, scan).await?
+                    PreparedSelect::Scan(prepared) => {
+                        let statement = &prepared.scan.spec.statement;
+                        caller.note_scan(CALL, &prepared.map.map.name, || mask_literals(statement));
+                        merge::start(self, caller, prepared).await?
                     }
                 };
                 (models, batches)
@@ -174,10 +175,9 @@ impl Service {
         let map = parsed.map.as_deref().map(|name| self.open(caller, name, Action::Read)).transpose()?;
         let select = within_time_limit(self.limits, self.prepare_select(caller, parsed, map, query)).await?;
         Ok(match statement {
-            Statement::Explain(_) => Prepared::done(
-                explain(select.plan(), select.map(), self.grid.partition_count()),
-                select.models(),
-            ),
+            Statement::Explain(_) => {
+                Prepared::done(select.explain(self.grid.partition_count()), select.models())
+            }
             _ => Prepared::Select(select.into()),
         })
     }

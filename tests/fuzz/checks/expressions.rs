@@ -79,9 +79,14 @@ pub fn read(text: &str) {
     let update = Update::parse(text, &scope.with_now(Some(Default::default())));
     let parameters = Parameters::from_iter([("x", Parameter::from(text)), ("list", [1, 2].into())]);
     let _ = bind(text, &parameters);
-    for text in [text, &format!("SELECT {text} FROM m GROUP BY name")] {
+    for text in [
+        text,
+        &format!("SELECT {text} FROM m GROUP BY name"),
+        &format!("SELECT c, c FROM (SELECT {text} AS c FROM m ORDER BY c LIMIT 1)"),
+    ] {
         if let Ok(Statement::Select(parsed)) = Statement::parse(text) {
-            let context = SelectContext { began_under: Some(SCHEMA.id()), models: &AnyModel, predicted: &[] };
+            let context =
+                SelectContext { began_under: Some(SCHEMA.id()), models: &AnyModel, predicted: &[], seed: 0 };
             let _ = Select::compile(&parsed, &scope.with_parameters(&parameters), &context);
         }
     }

@@ -101,7 +101,7 @@ impl Compiler<'_> {
         let Signature { function, argument, is_distinct, order, result } =
             call.check(entry.form, self.scope.schema).map_err(wrong)?;
 
-        let schema = self.scope.schema.map(|schema| schema.id());
+        let schema = self.schema_id();
         let expr = |typed| Expr::new(aggregates.text.borrow().clone(), typed, schema);
         let order = order.into_iter().map(|(term, direction)| (expr(term), direction)).collect();
         let aggregate =

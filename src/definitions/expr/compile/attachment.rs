@@ -28,7 +28,7 @@ const USAGE: &str = "write predict('model', 'output' [, feature => expression, .
 /// The state of the compiler for a statement.
 pub(super) struct StatementState<'a> {
     pub(super) context: &'a SelectContext<'a>,
-    /// The map's alias, or else its name; none without `FROM`.
+    /// The map's alias, or else its name; none without `FROM`. With a subquery, only that can use it.
     pub(super) qualifier: Option<&'a str>,
     /// The attachments found so far. [`Node::Attached`] holds an index into them.
     pub(super) attachments: RefCell<Vec<Attachment>>,
@@ -67,24 +67,33 @@ impl StatementState<'_> {
 
 impl Compiler<'_> {
     /// Compiles a name with dots: `map.column`, `__model.BINDING` or `map.__model.BINDING`.
-    pub(super) fn qualified(&self, names: &[Ident]) -> Result<Typed> {
+    pub(super) fn qualified(&self, names: &[Ident], depth: usize) -> Result<Typed> {
         let at = names.first().map(|name| position(name.span.start)).unwrap_or_default();
         let Some(statement) = self.statement else {
             return Err(Error::invalid(format!("this kind of expression is not supported{at}"))
                 .hint("name a column without its map; one with a dot needs double quotes"));
         };
 
-        let is_map = |name: &Ident| statement.qualifier == Some(&name.value);
+        let qualifier = match self.subquery.get() {
+            Some(subquery) => subquery.qualifier,
+            None => statement.qualifier,
+        };
+        let is_map = |name: &Ident| qualifier == Some(&name.value);
+
+        // `__model.BINDING` is resolved as one name, because a subquery may have a column of that name.
+        let version_name = |model: &Ident, binding: &Ident| {
+            Ident::with_span(model.span, format!("{MODEL}.{}", binding.value))
+        };
         match names {
-            [model, binding] if model.value == MODEL => self.model_version(statement, &binding.value),
+            [model, binding] if model.value == MODEL => self.name(&version_name(model, binding), depth),
             [map, model, binding] if is_map(map) && model.value == MODEL => {
-                self.model_version(statement, &binding.value)
+                self.name(&version_name(model, binding), depth)
             }
-            [map, column] if is_map(map) => self.name(column),
+            [map, column] if is_map(map) => self.name(column, depth),
             _ => {
                 let parts: Vec<&str> = names.iter().map(|name| name.value.as_str()).collect();
                 let name = parts.join(".");
-                let hint = match statement.qualifier {
+                let hint = match qualifier {
                     Some(map) => {
                         format!("write `{map}.column` or `column`; a column with a dot needs double quotes")
                     }
@@ -211,7 +220,7 @@ impl Compiler<'_> {
         for name in names {
             let typed = match named.get(name.as_str()) {
                 Some(tree) => self.expr(tree, depth)?,
-                None => self.implicit_feature(&name, statement.context.began_under)?,
+                None => self.implicit_feature(&name, statement.context.began_under, depth)?,
             };
             if typed.0.any(|node| matches!(node, Node::Attached(_))) {
                 return Err(Error::invalid(format!(
@@ -228,13 +237,18 @@ impl Compiler<'_> {
 
     /// Compiles the column or the parameter with a feature's name. Columns that are newer than the schema
     /// `began_under` are ignored, so that a running query keeps its meaning when the map gains columns.
-    fn implicit_feature(&self, name: &str, began_under: Option<SchemaId>) -> Result<Typed> {
-        let column = self.scope.schema.and_then(|schema| schema.named(name));
-        let is_column = self.scope.key_name == Some(name)
-            || column.is_some_and(|column| Some(column.since()) <= began_under);
+    fn implicit_feature(&self, name: &str, began_under: Option<SchemaId>, depth: usize) -> Result<Typed> {
+        let is_column = match self.subquery.get() {
+            Some(subquery) => subquery.names().any(|column| column == name),
+            None => {
+                let column = self.scope.schema.and_then(|schema| schema.named(name));
+                self.scope.key_name == Some(name)
+                    || column.is_some_and(|column| Some(column.since()) <= began_under)
+            }
+        };
 
         match (is_column, self.scope.parameters.get(name)) {
-            (true, None) => self.name(&Ident::new(name)),
+            (true, None) => self.name(&Ident::new(name), depth),
             (false, Some(parameter)) => self.parameter(parameter),
             (true, Some(_)) => {
                 Err(Error::invalid(format!("the feature `{name}` is both a column and a parameter"))

@@ -18,15 +18,17 @@ mod interval;
 mod json;
 mod operand;
 mod parameter;
+mod random;
 mod select;
 mod signature;
+mod subquery;
 mod text;
 mod time;
 mod vector;
 
 use std::cell::Cell;
 
-use embergrid_types::{Error, KeyRef, Result, Timestamp, from_hex, shown_name};
+use embergrid_types::{Error, KeyRef, Result, SchemaId, Timestamp, from_hex, shown_name};
 use sqlparser::{
     ast::{
         BinaryOperator, CastKind, DataType, Expr, Ident, InTarget, UnaryOperator, Value as Literal,
@@ -36,7 +38,10 @@ use sqlparser::{
 };
 
 pub(super) use self::select::select;
-use self::{aggregate::Aggregates, attachment::StatementState, condition::LikeOptions, select::Aliases};
+use self::{
+    aggregate::Aggregates, attachment::StatementState, condition::LikeOptions, select::Aliases,
+    subquery::Subquery,
+};
 use super::{
     calendar::Field,
     cast::Target,
@@ -109,6 +114,8 @@ struct Compiler<'a> {
     aggregates: Cell<Option<&'a Aggregates>>,
     /// The names from a query's select list; `None` where they are not visible.
     aliases: Cell<Option<&'a Aliases<'a>>>,
+    /// The subquery whose columns take the place of the map's; `None` without one, and inside of it.
+    subquery: Cell<Option<&'a Subquery<'a>>>,
 }
 
 impl<'a> Compiler<'a> {
@@ -123,7 +130,13 @@ impl<'a> Compiler<'a> {
             unknown_column: Cell::new(None),
             aggregates: Cell::new(None),
             aliases: Cell::new(None),
+            subquery: Cell::new(None),
         }
+    }
+
+    /// The schema of the rows that the expressions read; `None` for a plain map.
+    fn schema_id(&self) -> Option<SchemaId> {
+        self.scope.schema.map(|schema| schema.id())
     }
 
     /// Compiles an expression within the limits, and folds it if it is constant. All operands are compiled
@@ -147,7 +160,7 @@ impl<'a> Compiler<'a> {
             Expr::Nested(inner) => self.expr(inner, depth),
             Expr::Identifier(name) => match self.alias(name, depth) {
                 Some(aliased) => aliased,
-                None => self.name(name),
+                None => self.name(name, depth),
             },
             Expr::Value(literal) => match self.placeholder(tree)? {
                 Some(parameter) => {
@@ -215,7 +228,7 @@ impl<'a> Compiler<'a> {
                 let characters = trim_what.as_deref().into_iter().chain(trim_characters.iter().flatten());
                 self.trim(expr, trim_where.as_ref(), characters, depth)
             }
-            Expr::CompoundIdentifier(names) => self.qualified(names),
+            Expr::CompoundIdentifier(names) => self.qualified(names, depth),
             Expr::CompoundFieldAccess { root, access_chain } => self.subscript(root, access_chain, depth),
             Expr::AnyOp { left, .. } | Expr::AllOp { left, .. } => {
                 Err(unsupported(left)
@@ -226,11 +239,14 @@ impl<'a> Compiler<'a> {
         }
     }
 
-    /// Resolves an unqualified name: a field of a record, the key, `this` (the value of a plain map, which
-    /// holds bytes instead of columns), or a column.
-    fn name(&self, name: &Ident) -> Result<Typed> {
+    /// Resolves an unqualified name: a field of a record, a column of a subquery, the key, `this` (the value
+    /// of a plain map, which holds bytes instead of columns), or a column.
+    fn name(&self, name: &Ident, depth: usize) -> Result<Typed> {
         if let Some(paths) = self.paths {
             return Ok(paths.resolve(name));
+        }
+        if let Some(subquery) = self.subquery.get() {
+            return self.subquery_column(subquery, name, depth);
         }
         if let Some(resolved) = self.statement_name(name) {
             return resolved;

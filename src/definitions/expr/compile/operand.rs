@@ -265,7 +265,8 @@ impl Compiler<'_> {
             }
             (Callee::Now, 0) => self.now(if name == "now" { "now()" } else { name }, position),
             (Callee::Pi, 0) => Ok((Node::Constant(Value::Float(std::f64::consts::PI)), Type::Float)),
-            (Callee::Now | Callee::Pi, _) => Err(wrong("no arguments")),
+            (Callee::Random, 0) => self.random(position),
+            (Callee::Now | Callee::Pi | Callee::Random, _) => Err(wrong("no arguments")),
             (Callee::NullIf, _) => {
                 let values = <[_; 2]>::try_from(typed).map_err(|_| wrong("two values"))?;
                 let [operand, equals] = with_typed_fields(values)?;
@@ -398,6 +399,7 @@ fn unknown(name: &str, position: &str, in_statement: bool) -> Error {
     match nearest(name, names.iter().copied()) {
         _ if in_statement && name.contains("distinct") => error.hint("write `count(DISTINCT x)`"),
         _ if name == "from_unixtime" => error.hint("write `to_timestamp(seconds)`"),
+        _ if name == "rand" => error.hint("write `random()`"),
         _ if name == "to_char" => error.hint("write `strftime(time, '%Y-%m-%d')`"),
         _ if name == "position" => error.hint("write `POSITION(part IN text)`"),
         _ if name.ends_with("cosine_similarity") => error.hint("write `1 - cosine_distance(a, b)`"),

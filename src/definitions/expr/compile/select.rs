@@ -16,9 +16,13 @@ use embergrid_base::row::{Column, Kind};
 use embergrid_types::{Error, Result, SchemaId, shown_name};
 use sqlparser::ast::{self, Ident, Value as Literal, ValueWithSpan};
 
-use super::{Aggregates, Compiler, MAX_OPERATIONS, StatementState, Typed, at};
+use super::{
+    Aggregates, Compiler, MAX_OPERATIONS, StatementState, Typed, at,
+    subquery::{self, Filters, Subquery},
+};
 use crate::expr::{
     Direction, Expr, Grouping, ParsedSelect, Predicate, Prediction, Scope, Select, SelectContext, Staged,
+    function::Function,
     node::Node,
     statement::{GroupBy, Item, OrderBy, Term},
     value::{Type, Value},
@@ -34,7 +38,7 @@ pub(in crate::expr) fn select(
     scope: &Scope<'_>,
     context: &SelectContext<'_>,
 ) -> Result<Staged<Select, Prediction>> {
-    let qualifier = parsed.qualifier();
+    let qualifier = parsed.subquery.as_deref().unwrap_or(parsed).qualifier();
     let attachments = RefCell::default();
     let unattached = RefCell::default();
     let state = StatementState { context, qualifier, attachments, unattached };
@@ -51,15 +55,31 @@ pub(in crate::expr) fn select(
 /// aliases.
 fn clauses(parsed: &ParsedSelect, scope: &Scope<'_>, state: &StatementState<'_>) -> Result<Select> {
     // Only a statement with `FROM` has a qualifier, and names that `*` can stand for.
-    let names =
+    let map_names =
         if state.qualifier.is_some() { map_names(scope, state.context.began_under) } else { Vec::new() };
-    let list = select_list(&parsed.items, &names, state.qualifier)?;
+    let subquery = Subquery::of(parsed, &map_names)?;
+    let subquery_aliases = subquery.as_ref().map(Subquery::aliases);
+    let names = match &subquery {
+        Some(subquery) => subquery.names().collect(),
+        None => map_names.clone(),
+    };
+    let list = select_list(&parsed.items, &names, parsed.qualifier())?;
     let aliases = Aliases::new(&list, &names);
 
     // `WHERE` sees neither aggregates nor aliases.
-    let new_compiler = || Compiler { statement: Some(state), ..Compiler::new(scope, MAX_OPERATIONS) };
+    let new_compiler = || Compiler {
+        statement: Some(state),
+        subquery: Cell::new(subquery.as_ref()),
+        ..Compiler::new(scope, MAX_OPERATIONS)
+    };
     let compiler = new_compiler();
-    let filter = parsed.filter.as_ref().map(|term| compiler.filter(term, state)).transpose()?;
+    let filters = match &subquery {
+        Some(subquery) => compiler.subquery_filters(subquery, parsed.filter.as_ref(), state)?,
+        None => {
+            Filters { before_models: compiler.filter(parsed.filter.as_ref(), state)?, after_models: None }
+        }
+    };
+    let filter_attachments = state.attachments.borrow().len();
 
     // The select list may contain aggregates. Their slots follow those of the keys, so the keys are counted
     // first.
@@ -68,18 +88,15 @@ fn clauses(parsed: &ParsedSelect, scope: &Scope<'_>, state: &StatementState<'_>)
     compiler.aggregates.set(Some(&aggregates));
     let outputs = each(&list, |(_, term)| compiler.term(term))?;
 
+    // The select list of a subquery is only checked, so a model that only the list calls must not run.
+    if parsed.is_subquery {
+        state.attachments.borrow_mut().truncate(filter_attachments);
+    }
+
     // `HAVING` and `ORDER BY` may also use the aliases of the select list.
     compiler.aliases.set(Some(&aliases));
     let having = parsed.having.as_ref().map(|term| compiler.term(term)).transpose()?;
-    let order = match &parsed.order_by {
-        OrderBy::Terms(terms) => {
-            each(terms, |(term, direction)| Ok((compiler.key(aliases.sort_term(term)?)?, *direction)))?
-        }
-        OrderBy::All(direction) => each(&outputs, |expr| {
-            check_key(expr)?;
-            Ok((expr.clone(), *direction))
-        })?,
-    };
+    let mut order = compiler.order(&parsed.order_by, &aliases)?;
 
     // `GROUP BY` may use aliases, but no aggregates.
     compiler.aggregates.set(None);
@@ -87,9 +104,22 @@ fn clauses(parsed: &ParsedSelect, scope: &Scope<'_>, state: &StatementState<'_>)
 
     let aggregates = aggregates.found.take();
     let has_groups = !keys.is_empty() || !aggregates.is_empty() || having.is_some();
+    let returns_rows = !has_groups && !parsed.is_distinct;
+    if parsed.is_subquery && !returns_rows {
+        return Err(subquery::grouped());
+    }
     if parsed.is_distinct {
         check_distinct(&outputs, &order, scope)?;
     }
+
+    // Rows keep the order of their subquery, as they do in DuckDB and PostgreSQL.
+    if returns_rows
+        && order.is_empty()
+        && let (Some(subquery), Some(aliases)) = (&subquery, &subquery_aliases)
+    {
+        order = compiler.subquery_order(subquery, aliases)?;
+    }
+
     let select = Select {
         has_distinct_groups: parsed.is_distinct && !keys.is_empty(),
         offset: compiler.row_count(parsed.offset.as_ref(), "OFFSET")?.unwrap_or(0),
@@ -98,9 +128,13 @@ fn clauses(parsed: &ParsedSelect, scope: &Scope<'_>, state: &StatementState<'_>)
         parameter_bytes: compiler.parameter_bytes.get(),
         outputs: unique_names(&list).zip(outputs).map(|(name, expr)| (column(name, &expr), expr)).collect(),
         grouping: None,
-        filter,
+        filter: filters.before_models,
+        scored_filter: filters.after_models,
         order,
     };
+    if parsed.is_subquery {
+        return subquery::first_phase(select, compiler.schema_id());
+    }
 
     // `SELECT DISTINCT` without groups is the same as grouping by all outputs.
     let keys = match (has_groups, parsed.is_distinct) {
@@ -109,7 +143,12 @@ fn clauses(parsed: &ParsedSelect, scope: &Scope<'_>, state: &StatementState<'_>)
         (true, _) => keys,
     };
 
-    let regroup = |expr: &Expr| over_groups(expr, &keys, scope).map_err(|column| ungrouped(expr, column));
+    let regroup = |expr: &Expr| match over_groups(expr, &keys, scope) {
+        Ok(expr) => Ok(expr),
+        // The error names a column of the map, which a statement over a subquery may not be able to use.
+        Err(_) if subquery.is_some() => Err(ungrouped(expr, None)),
+        Err(column) => Err(ungrouped(expr, column)),
+    };
     let having = having.map(|expr| Predicate::new(regroup(&expr)?)).transpose()?;
     Ok(Select {
         outputs: each(&select.outputs, |(column, expr)| Ok((column.clone(), regroup(expr)?)))?,
@@ -187,7 +226,7 @@ fn map_names<'s>(scope: &Scope<'s>, began_under: Option<SchemaId>) -> Vec<&'s st
 }
 
 /// The name and the term of each column of the result, with `*` expanded.
-fn select_list<'a>(
+pub(super) fn select_list<'a>(
     items: &'a [Item],
     map_names: &[&'a str],
     qualifier: Option<&str>,
@@ -215,7 +254,7 @@ fn select_list<'a>(
 
 /// The names of the result's columns. Clients read them by name, so a repeated `x` becomes `x_1`, as in
 /// DuckDB's frames.
-fn unique_names(list: &[(&str, Term)]) -> impl Iterator<Item = String> {
+pub(super) fn unique_names(list: &[(&str, Term)]) -> impl Iterator<Item = String> {
     let mut taken: BTreeSet<String> = list.iter().map(|(name, _)| (*name).to_owned()).collect();
     // The last suffix that was tried for each name so far.
     let mut suffixes = BTreeMap::<&str, usize>::new();
@@ -245,7 +284,7 @@ fn column(name: String, expr: &Expr) -> Column {
 /// Rewrites an expression on rows as one on groups, which reads the `keys` from their slots.
 ///
 /// It fails if the expression reads the row outside of the keys. The error is the name of such a column, or
-/// `None` for a value that is attached to the row, such as a prediction.
+/// `None` for another value of the row, such as a prediction.
 fn over_groups<'s>(
     expr: &Expr,
     keys: &[Expr],
@@ -253,6 +292,12 @@ fn over_groups<'s>(
 ) -> std::result::Result<Expr, Option<&'s str>> {
     let mut node = expr.node().clone();
     replace_keys(&mut node, keys);
+
+    // `random()` reads the key of the row, but an error should not blame a column that the text does not name.
+    let is_random = |node: &Node| matches!(node, Node::Call { function: Function::Random { .. }, .. });
+    if node.any(|node| is_random(node) && node.any(Node::reads_row)) {
+        return Err(None);
+    }
 
     let mut ungrouped = None;
     node.walk(&mut |node| match node {
@@ -274,8 +319,9 @@ fn over_groups<'s>(
 fn ungrouped(expr: &Expr, column: Option<&str>) -> Error {
     let text = shown_name(expr.text());
     let Some(column) = column else {
-        return Error::invalid(format!("`{text}` is neither grouped nor aggregated"))
-            .hint("`predict` and `__model` have a value for each row: add it to GROUP BY, or aggregate it");
+        return Error::invalid(format!("`{text}` is neither grouped nor aggregated")).hint(
+            "it has a value for each row: aggregate it, or give it a name with AS and add that to GROUP BY",
+        );
     };
     Error::invalid(format!("in `{text}` the column `{column}` is neither grouped nor aggregated"))
         .hint(format!("add it to GROUP BY, or write for example min({column})"))
@@ -299,7 +345,7 @@ pub(super) struct Aliases<'a> {
 }
 
 impl<'a> Aliases<'a> {
-    fn new(list: &'a [(&'a str, Term)], map_names: &'a [&'a str]) -> Self {
+    pub(super) fn new(list: &'a [(&'a str, Term)], map_names: &'a [&'a str]) -> Self {
         Aliases { list, map_names, references: Cell::new(0) }
     }
 
@@ -384,13 +430,13 @@ impl Compiler<'_> {
     }
 
     /// Compiles one term of a clause.
-    fn term(&self, term: &Term) -> Result<Expr> {
+    pub(super) fn term(&self, term: &Term) -> Result<Expr> {
         if let Some(aggregates) = self.aggregates.get() {
             aggregates.text.replace(term.text.clone());
         }
 
         let typed = self.expr(&term.tree, 0)?;
-        Ok(Expr::new(term.text.clone(), typed, self.scope.schema.map(|schema| schema.id())))
+        Ok(Expr::new(term.text.clone(), typed, self.schema_id()))
     }
 
     /// Compiles a term to group or sort by.
@@ -400,18 +446,33 @@ impl Compiler<'_> {
         Ok(expr)
     }
 
+    /// Compiles `ORDER BY`.
+    pub(super) fn order(&self, order_by: &OrderBy, aliases: &Aliases<'_>) -> Result<Vec<(Expr, Direction)>> {
+        match order_by {
+            OrderBy::Terms(terms) => {
+                each(terms, |(term, direction)| Ok((self.key(aliases.sort_term(term)?)?, *direction)))
+            }
+            OrderBy::All(direction) => each(aliases.list, |(_, term)| Ok((self.key(term)?, *direction))),
+        }
+    }
+
     /// Compiles `WHERE`. It must be the first clause to be compiled, so that any prediction found is its own.
-    fn filter(&self, term: &Term, state: &StatementState<'_>) -> Result<Predicate> {
+    pub(super) fn filter(
+        &self,
+        term: Option<&Term>,
+        state: &StatementState<'_>,
+    ) -> Result<Option<Predicate>> {
+        let Some(term) = term else { return Ok(None) };
         let condition = Predicate::new(self.term(term)?)?;
         if state.predictions() > 0 {
             return Err(Error::invalid(
                 "WHERE cannot call predict on columns: it chooses the rows that are scored",
             )
             .hint(
-                "keep the best rows with ORDER BY and LIMIT, or let a binding store the score in a column",
+                "choose the rows in a subquery with a LIMIT, or let a binding store the score in a column",
             ));
         }
-        Ok(condition)
+        Ok(Some(condition))
     }
 
     /// The value of `LIMIT` or `OFFSET`.

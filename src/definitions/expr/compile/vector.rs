@@ -40,7 +40,7 @@ impl Compiler<'_> {
             (
                 Expr::Identifier(map),
                 [AccessExpr::Dot(Expr::Identifier(name)), AccessExpr::Subscript(Subscript::Index { index })],
-            ) => (self.qualified(&[map.clone(), name.clone()])?, index),
+            ) => (self.qualified(&[map.clone(), name.clone()], depth)?, index),
             _ => return Err(unsupported(root)),
         };
         let (index, index_type) = self.operand(index, Demand::Integer, depth)?;

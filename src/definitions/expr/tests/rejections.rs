@@ -63,6 +63,10 @@ fn rejections_name_position_and_nearest_name() {
             "there is no time zone `Paris` (zones have their IANA names, as 'Europe/Paris')",
         ),
         ("EXTRACT(HOUR FROM small)", "EXTRACT takes a timestamp, not integer at column 19"),
+        (
+            "random() < 0.5",
+            "only a SELECT can call random() at column 1 (any other expression must give the same result for the same row, also in a retry or a backfill: store a random number in a column, or use `md5` of the key)",
+        ),
         ("ABS(*)", "arguments of functions are expressions"),
         (
             "SUM(DISTINCT small)",
