@@ -176,9 +176,9 @@ class AsyncMap:
         for each in info["columns"]:
             name = each["name"]
             if not each["is_score"] and (column := frame.feature(name) if name in inputs else frame.find(name)):
-                if zone and each["is_timestamp"]:
+                if zone and each["kind"] == "timestamp":
                     column = with_parsed_times(column)
-                encoded.append((name, column.encode(zone)))
+                encoded.append((name, column.encode(zone, each["kind"])))
         return keys, encoded
 
     async def _put_values(self, values: Any) -> list[Put]:

@@ -12,7 +12,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from . import _native
-from ._values import EXACT_INTEGER, ZONE_HINT, Zone, normalize, parse_time, to_tzinfo
+from ._values import EXACT_INTEGER, ZONE_HINT, Zone, is_array, normalize, parse_time, to_tzinfo
 from .errors import InvalidError
 
 if TYPE_CHECKING:
@@ -39,6 +39,7 @@ BUFFERED = {
     pa.types.is_timestamp: "timestamp",
     pa.types.is_date: "timestamp",
 }
+ARROW_LISTS = (pa.ListType, pa.LargeListType, pa.FixedSizeListType, pa.ListViewType, pa.LargeListViewType)
 #: Matches a time that ends with its offset from UTC.
 HAS_OFFSET = r":.*(Z|[+-]\d\d:?\d\d)$"
 BUILTINS = {bool: "bool", int: "i64", float: "f64", str: "str", bytes: "bytes"}
@@ -64,15 +65,16 @@ class TypedColumn:
             return 0
         return int(max(abs(end or 0) for end in pc.min_max(self.array).as_py().values()))
 
-    def encode(self, zone: Zone) -> InputColumn:
+    def encode(self, zone: Zone, target: str | None = None) -> InputColumn:
+        """`target` is the type of the column that it fills."""
         if self.is_all_null():
-            return [None] * len(self.array), zone
+            return [None] * len(self.array), zone, target
         try:
             array = self._instants(zone) if self.buffered == "timestamp" else self.array
             array = array.cast(ARROW_TYPES[self.buffered])
         except pa.ArrowException:
             # Arrow cannot convert some value. Only that value's row should be rejected.
-            return self.array.to_pylist(), zone
+            return self.array.to_pylist(), zone, target
         nulls = array.is_null().to_numpy(zero_copy_only=False).tobytes() if array.null_count else b""
         if self.buffered == "bool":
             return "bool", nulls, array.fill_null(False).to_numpy(zero_copy_only=False).tobytes(), b""
@@ -97,13 +99,25 @@ class ObjectColumn:
 
     name: str
     objects: list[Any]
+    #: The grid's type, if the frame declares one. Empty lists would not show it.
+    declared: str | None = None
 
     def kind(self) -> str | None:
         """The grid's type of the values; None if all are null."""
+        if self.declared:
+            return self.declared
+
+        arrays = [value for value in self.objects if is_array(value)]
         try:
-            kinds = {kind for value in self.objects if (kind := _kind_of(value))}
+            kinds = {kind for value in self.objects if not is_array(value) and (kind := _kind_of(value))}
+            element_kinds = {kind for array in arrays for kind in _element_kinds(array)}
         except ValueError as error:
             raise InvalidError(f"the column `{self.name}`: {error}") from None
+
+        # The arrays are judged together: `[1, 2]` is a list of integers, unless another row has `[0.5, 1]`.
+        lengths = set(map(len, arrays))
+        if kind := _native.array_kind(self.name, sorted(element_kinds), lengths.pop() if len(lengths) == 1 else None):
+            kinds.add(kind)
         return _native.column_kind(self.name, sorted(kinds))
 
     def is_all_null(self) -> bool:
@@ -113,8 +127,9 @@ class ObjectColumn:
         """The largest absolute value of its integers; 0 if it has none."""
         return max((abs(int(each)) for each in self.objects if isinstance(each, int | np.integer)), default=0)
 
-    def encode(self, zone: Zone) -> InputColumn:
-        return self.objects, zone
+    def encode(self, zone: Zone, target: str | None = None) -> InputColumn:
+        """`target` is the type of the column that it fills."""
+        return self.objects, zone, target
 
 
 type Column = TypedColumn | ObjectColumn
@@ -163,6 +178,14 @@ def _kind_of(value: Any) -> str | None:
     return f"vector<f32,{len(plain) // 4}>" if form == "vector" else form
 
 
+def _element_kinds(array: Any) -> set[str]:
+    """The grid's types of the elements that are not null. NaN counts as a float, since a vector holds it."""
+    elements = array[:1] if isinstance(array, np.ndarray) and array.dtype != object else array
+    one_of_each_type = dict(zip(map(type, elements), elements, strict=True)).values()
+    kinds = ("f64" if isinstance(each, float | np.floating) else _kind_of(each) for each in one_of_each_type)
+    return {kind for kind in kinds if kind}
+
+
 def from_pandas(name: str, values: pd.Series | pd.Index) -> Column:
     dtype = values.dtype.categories.dtype if isinstance(values.dtype, pd.CategoricalDtype) else values.dtype
     # Arrow infers a type for objects, and would treat a naive time as UTC.
@@ -177,10 +200,15 @@ def from_arrow(name: str, array: pa.Array | pa.ChunkedArray) -> Column:
         array = array.combine_chunks()
     if pa.types.is_dictionary(array.type):
         array = array.dictionary_decode()
-    for matches, kind in BUFFERED.items():
-        if matches(array.type):
-            return TypedColumn(name, array, kind)
+    if kind := _buffered_kind(array.type):
+        return TypedColumn(name, array, kind)
+    if isinstance(array.type, ARROW_LISTS) and (element := _buffered_kind(array.type.value_type)) in ("i64", "str"):
+        return ObjectColumn(name, array.to_pylist(), f"list<{element}>")
     return ObjectColumn(name, array.to_pylist())
+
+
+def _buffered_kind(arrow_type: pa.DataType) -> str | None:
+    return next((kind for matches, kind in BUFFERED.items() if matches(arrow_type)), None)
 
 
 def to_table(columns: list[OutputColumn]) -> pa.Table:
@@ -208,5 +236,9 @@ def _to_array(column: OutputColumn) -> pa.Array:
     if kind.startswith("vector"):
         vectors = pa.list_(pa.float32(), int(kind.removeprefix("vector<f32,").removesuffix(">")))
         return pa.Array.from_buffers(vectors, len(nulls), [validity], children=[pa.array(np.frombuffer(data, "f4"))])
+    if kind.startswith("list"):
+        [elements] = map(_to_array, column["children"])
+        offsets = pa.py_buffer(column["offsets"])
+        return pa.Array.from_buffers(pa.large_list(elements.type), len(nulls), [validity, offsets], children=[elements])
     buffers = [column["offsets"], data] if kind in ("str", "bytes") else [data]
     return pa.Array.from_buffers(ARROW_TYPES[kind], len(nulls), [validity, *map(pa.py_buffer, buffers)])

@@ -11,7 +11,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from . import _advice, _explanation, _native
-from ._columns import Column, feature_kind, to_table
+from ._columns import Column, ObjectColumn, feature_kind, to_table
 from ._frames import Frame, listed
 from ._session import Session
 from ._values import Zone
@@ -194,7 +194,7 @@ class ModelVersion:
         """The columns of the features, and their types."""
         columns = await session.compute(lambda: [frame.feature(name) for name in self.features])
         kinds = await self.feature_kinds(session, columns)
-        encoded = await session.compute(lambda: [(column.name, column.encode(zone)) for column in columns])
+        encoded = await session.compute(lambda: [(each.name, each.encode(zone, kinds[each.name])) for each in columns])
         return encoded, list(kinds.values())
 
     async def feature_kinds(self, session: Session, columns: list[Column]) -> dict[str, str]:
@@ -205,9 +205,8 @@ class ModelVersion:
             try:
                 # Binding a model does not require the grant to predict with it.
                 with suppress(DeniedError):
-                    await session.run(
-                        client.predict(self.pinned, 0, [(name, ([], None)) for name in kinds], [*kinds.values()])
-                    )
+                    no_rows = [(name, ObjectColumn(name, []).encode(None)) for name in kinds]
+                    await session.run(client.predict(self.pinned, 0, no_rows, [*kinds.values()]))
                 return kinds
             except InvalidError as error:
                 # Nulls alone do not show that a column has texts, and the input of a booster's categories is numeric.

@@ -12,7 +12,7 @@ type _Put = tuple[int, Row, dict[str, int], dict[str, str], bool, bool]
 type _PutOptions = tuple[timedelta | None, bool, bool, int | None]
 type Invoked = tuple[str, bool, _Put]
 type ByKey = list[tuple[Any, tuple[str, str] | None]]
-type InputColumn = tuple[str, bytes, bytes, bytes] | tuple[list[Any], Zone]
+type InputColumn = tuple[str, bytes, bytes, bytes] | tuple[list[Any], Zone, str | None]
 
 class OutputColumn(TypedDict):
     name: str
@@ -20,6 +20,7 @@ class OutputColumn(TypedDict):
     nulls: bytes
     data: bytes
     offsets: bytes
+    children: list[OutputColumn]
 
 class Keys(TypedDict):
     rows: int
@@ -116,6 +117,7 @@ def intended_key(name: str, known: list[str]) -> str | None: ...
 def canonical_label(label: str) -> str: ...
 def positive_class(labels: list[str], score: str) -> int | None: ...
 def column_kind(name: str, kinds: list[str]) -> str | None: ...
+def array_kind(name: str, kinds: list[str], length: int | None) -> str | None: ...
 def feature_kind(kinds: list[str], integers: list[int], input: str) -> str: ...
 
 class Sql:

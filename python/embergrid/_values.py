@@ -54,6 +54,19 @@ def normalize(value: Any, zone: Zone) -> tuple[str, Any]:
     raise InvalidError(f"no column can hold this {type(value).__name__}", "convert it to a number, a string or bytes")
 
 
+def is_array(value: Any) -> bool:
+    """Whether it is one of the sequences that fill a list or a vector."""
+    return isinstance(value, list | tuple) or (isinstance(value, np.ndarray) and value.ndim > 0)
+
+
+def elements(value: Any) -> Any:
+    """The elements of an array; None for any other value."""
+    if not is_array(value):
+        return None
+    # Built-in values are read much faster than those of numpy. But `tolist` would turn a time into nanoseconds.
+    return value.tolist() if isinstance(value, np.ndarray) and value.dtype.kind not in "mM" else value
+
+
 def parse_time(value: Any) -> Any:
     """A `datetime` if the value is a string with a date or a time in ISO 8601; otherwise the value itself."""
     # Digits alone may be a Unix timestamp, which Python would read as a date.

@@ -5,7 +5,7 @@
 //! [`OutputColumn`] goes to Python. `embergrid/_columns.py` is the other side.
 
 use bytes::Bytes;
-use embergrid_base::row::Builder;
+use embergrid_base::row::{Builder, ListKind};
 use embergrid_client::{Error, Kind, Result, Scalar, Schema, TimeUnit, Timestamp};
 use pyo3::{prelude::*, pybacked::PyBackedBytes};
 
@@ -18,7 +18,8 @@ use crate::{
 pub(crate) enum InputColumn {
     /// From `(kind, nulls, data, offsets)`.
     Typed(Buffers),
-    /// From `(objects, timezone)`: each is accepted or rejected individually.
+    /// From `(objects, timezone, kind)`, where `kind` is the type of the column that they fill, or `None`.
+    /// Each is accepted or rejected individually.
     Objects(Vec<Result<Value>>),
 }
 
@@ -35,10 +36,16 @@ impl<'py> FromPyObject<'_, 'py> for InputColumn {
     type Error = PyErr;
 
     fn extract(column: Borrowed<'_, 'py, PyAny>) -> PyResult<Self> {
-        if column.len()? == 2 {
+        if column.len()? == 3 {
             let objects = column.get_item(0)?;
             let timezone = column.get_item(1)?;
-            let values = objects.try_iter()?.map(|object| Value::read(&object?, &timezone));
+            let kind: Option<String> = column.get_item(2)?.extract()?;
+            let kind = kind.map(|kind| kind.parse::<Kind>()).transpose().map_err(exception)?;
+
+            let values = objects.try_iter()?.map(|object| match kind {
+                Some(Kind::List(kind)) => Value::read_list(&object?, kind),
+                _ => Value::read(&object?, &timezone),
+            });
             return values.collect::<PyResult<_>>().map(InputColumn::Objects);
         }
 
@@ -136,13 +143,19 @@ pub(crate) struct OutputColumn {
     kind: String,
     nulls: Vec<u8>,
     data: Vec<u8>,
-    /// For texts and bytes.
+    /// For texts and bytes, the offsets into `data`. For lists, those into their child.
     offsets: Vec<u8>,
+    /// For lists, one column with the elements of all rows.
+    children: Vec<OutputColumn>,
 }
 
 impl OutputColumn {
     /// Collects values of `kind`. Numbers are cast to it: scores arrive in the width of the wire.
     pub(crate) fn new<'a>(name: &str, kind: Kind, values: impl Iterator<Item = Scalar<'a>>) -> Self {
+        if let Kind::List(list) = kind {
+            return OutputColumn::of_lists(name, list, values.collect());
+        }
+
         let mut nulls = Vec::new();
         let mut data = Vec::new();
         let mut offsets = vec![0; 8];
@@ -154,7 +167,31 @@ impl OutputColumn {
                 None => offsets.extend((data.len() as i64).to_ne_bytes()),
             }
         }
-        OutputColumn { name: name.to_owned(), kind: kind.to_string(), nulls, data, offsets }
+        OutputColumn {
+            name: name.to_owned(),
+            kind: kind.to_string(),
+            nulls,
+            data,
+            offsets,
+            children: Vec::new(),
+        }
+    }
+
+    fn of_lists(name: &str, kind: ListKind, lists: Vec<Scalar<'_>>) -> Self {
+        let mut nulls = Vec::new();
+        let mut elements = Vec::new();
+        let mut offsets = vec![0; 8];
+        for value in lists {
+            nulls.push(u8::from(value.is_null()));
+            if let Scalar::List(list) = value {
+                elements.extend(list.iter());
+            }
+            offsets.extend((elements.len() as i64).to_ne_bytes());
+        }
+
+        let children = vec![OutputColumn::new("element", kind.element(), elements.into_iter())];
+        let kind = Kind::List(kind).to_string();
+        OutputColumn { name: name.to_owned(), kind, nulls, data: Vec::new(), offsets, children }
     }
 }
 

@@ -50,7 +50,7 @@ impl From<Resource<BindingSpec, BindingStatus>> for BindingInfo {
 struct ColumnInfo {
     name: String,
     is_score: bool,
-    is_timestamp: bool,
+    kind: String,
 }
 
 impl MapInfo {
@@ -59,7 +59,7 @@ impl MapInfo {
         let columns = schema.columns().iter().map(|column| ColumnInfo {
             name: column.name.clone(),
             is_score: column.is_score,
-            is_timestamp: column.kind == Kind::Timestamp,
+            kind: column.kind.to_string(),
         });
         let names = |indices: &[usize]| {
             Vec::from_iter(indices.iter().filter_map(|at| Some(schema.columns().get(*at)?.name.clone())))

@@ -15,6 +15,16 @@ pub(crate) fn column_kind(name: String, kinds: Vec<String>) -> PyResult<Option<S
     }
 }
 
+/// The type of the column `name` of lists, whose elements have the types `kinds`; `None` if there are none.
+/// `length` is that of the lists, if they all have the same.
+#[pyfunction]
+pub(crate) fn array_kind(name: String, kinds: Vec<String>, length: Option<u32>) -> PyResult<Option<String>> {
+    match observe(&kinds).and_then(|elements| elements.array_kind(length)) {
+        Ok(kind) => Ok(kind.map(String::from)),
+        Err(error) => Err(exception(in_column(error, &name))),
+    }
+}
+
 /// The type of a column whose values have the types `kinds`, and that a model reads as the type `input`. If
 /// the column has integers, `integers` must include the one of the largest magnitude.
 #[pyfunction]

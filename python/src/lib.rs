@@ -33,7 +33,7 @@ mod _native {
     #[pymodule_export]
     use super::{
         client::{Client, connect},
-        inference::{column_kind, feature_kind},
+        inference::{array_kind, column_kind, feature_kind},
         keys::intended_key,
         label::{canonical_label, positive_class},
         map::Map,

@@ -423,14 +423,25 @@ fn pack(
     for (name, object) in row {
         let name = name.cast_into::<PyString>().or_else(|other| other.into_inner().str())?;
         let name = name.to_str()?;
-        let is_time = || schema.named(name).is_some_and(|column| column.kind == Kind::Timestamp);
-        let object = if !timezone.is_none() && is_time() { value::parse_time(&object)? } else { object };
-        let value = Value::read(&object, timezone)?.map_err(|error| exception(in_column(error, name)))?;
-        let taken = match map.key_name.as_deref() == Some(name) {
-            true => same_key(key, value.scalar()).map_err(|error| in_column(error, name)),
-            false => {
-                builder.set_named(name, value::for_column(value.scalar(), || Some(schema.named(name)?.kind)))
+        let at = schema.column(name);
+        let kind = at.map(|at| schema.columns()[at].kind);
+
+        let value = match kind {
+            Some(Kind::List(kind)) => Value::read_list(&object, kind)?,
+            Some(Kind::Timestamp) if !timezone.is_none() => {
+                Value::read(&value::parse_time(&object)?, timezone)?
             }
+            _ => Value::read(&object, timezone)?,
+        };
+        let value = value.map_err(|error| exception(in_column(error, name)))?;
+
+        let taken = match at {
+            _ if map.key_name.as_deref() == Some(name) => {
+                same_key(key, value.scalar()).map_err(|error| in_column(error, name))
+            }
+            Some(at) => builder.set(at, value::for_column(value.scalar(), || kind)),
+            // This fails, and suggests a column of a similar name.
+            None => builder.set_named(name, value.scalar()),
         };
         taken.map_err(exception)?;
     }

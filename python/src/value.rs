@@ -5,7 +5,7 @@
 //! Python exception that ends the call, and the inner one rejects only this value, so that the other rows of
 //! a batch can go on.
 
-use embergrid_base::row::VectorRef;
+use embergrid_base::row::{ListBuf, ListKind, VectorRef};
 use embergrid_client::{Error, IntoKey, Key, Kind, Result, Row, Scalar, TimeUnit, Timestamp};
 use embergrid_types::KeyRef;
 use pyo3::{
@@ -24,12 +24,36 @@ pub(crate) enum Value {
     Str(String),
     Bytes(Vec<u8>),
     Vector(Vec<u8>),
+    List(ListBuf),
 }
 
 impl Value {
     /// Reads a Python object. The inner error rejects this value alone.
     pub(crate) fn read(object: &Bound<'_, PyAny>, timezone: &Bound<'_, PyAny>) -> PyResult<Result<Self>> {
         rejection(object.py(), Value::convert(object, timezone))
+    }
+
+    /// As [`read`](Self::read), for a column of lists of `kind`. Only the column tells a list from a vector:
+    /// `[1, 2]` may be either.
+    pub(crate) fn read_list(object: &Bound<'_, PyAny>, kind: ListKind) -> PyResult<Result<Self>> {
+        // No list holds times. With a zone, a naive one is rejected for its type, and not for lacking a zone.
+        let timezone = PyString::new(object.py(), "UTC").into_any();
+        let elements = values(object.py())?.call_method1("elements", (object,))?;
+        if elements.is_none() {
+            return Value::read(object, &timezone);
+        }
+
+        let mut list = ListBuf::new(kind);
+        for (number, element) in (1_usize..).zip(elements.try_iter()?) {
+            let pushed = match Value::read(&element?, &timezone)? {
+                Ok(element) => list.push(element.scalar()),
+                Err(error) => Err(error.within(format_args!("element {number} of the list"))),
+            };
+            if let Err(error) = pushed {
+                return Ok(Err(error));
+            }
+        }
+        Ok(Ok(Value::List(list)))
     }
 
     fn convert(object: &Bound<'_, PyAny>, timezone: &Bound<'_, PyAny>) -> PyResult<Self> {
@@ -72,6 +96,7 @@ impl Value {
             Value::Str(text) => Scalar::Str(text),
             Value::Bytes(bytes) => Scalar::Bytes(bytes),
             Value::Vector(bytes) => Scalar::Vector(VectorRef::from_le_bytes(bytes)),
+            Value::List(list) => list.scalar(),
         }
     }
 }

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, io::Cursor, ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use embergrid_base::row::{
-    Builder, Column, Kind, MAX_ROW_BYTES, RowRef, Scalar, Schema, parse_json, text::set_text,
+    Builder, Column, Kind, MAX_ROW_BYTES, RowRef, Scalar, Schema, parse_json, set_json, text::set_text,
 };
 use embergrid_types::{Error, Result, SchemaId, Timestamp, nearest};
 use serde_json::value::RawValue;
@@ -165,6 +165,7 @@ fn set_len(builder: &mut Builder<'_>, at: usize, value: Value<'_>) -> Result<()>
         Value::Text(text) | Value::Scalar(Scalar::Str(text)) => {
             text.trim_start().starts_with('[').then(|| text.split(',').count())
         }
+        Value::Array(array) => array.as_array().map(Vec::len),
         Value::Scalar(_) => None,
     };
     builder.set(at, len.map_or(Scalar::Null, |len| Scalar::I64(len as i64)))
@@ -184,6 +185,7 @@ fn set(builder: &mut Builder<'_>, at: usize, value: Value<'_>) -> Result<()> {
             },
         },
         Value::Text(text) => return set_text(builder, at, text),
+        Value::Array(array) => return set_json(builder, at, &array),
         Value::Scalar(scalar) => scalar,
     };
 

@@ -1,5 +1,6 @@
-use embergrid_base::row::{Column, Kind, RowRef, to_json};
-use embergrid_types::{KeyRef, SchemaId};
+use embergrid_base::row::{Column, Kind, ListKind, RowRef, to_json, to_row};
+use embergrid_types::{KeyRef, RowVersion, SchemaId};
+use serde_json::json;
 
 use super::*;
 
@@ -206,4 +207,37 @@ fn a_column_that_a_model_reads_must_be_there() {
         {"id": 2, "amount": 123456789012345678901, "note": null, "v": null}
         {"id": 3, "amount": 1, "v": null}"#;
     assert_eq!(outcomes(text, Format::Jsonl, &shape), "rlF");
+}
+
+#[test]
+fn lists_come_back_from_an_export_in_every_format() {
+    let kinds = [("ids", ListKind::I64), ("tags", ListKind::Str)];
+    let columns = kinds.map(|(name, kind)| Column::new(name, Kind::List(kind)).nullable());
+    let schema = Arc::new(Schema::new(SchemaId(1), columns.into()).unwrap());
+    let shape = Shape { schema: schema.clone(), ..shape() };
+    let rows = [
+        json!({"ids": [], "tags": null}),
+        json!({"ids": [i64::MIN, 108_775_015, i64::MAX], "tags": ["", "null", "a,\"b\n"]}),
+        json!({"ids": null, "tags": []}),
+        json!({"ids": [7], "tags": ["7"]}),
+    ];
+    let rows = rows.map(|row| to_row(&schema, &row).unwrap());
+
+    for format in [Format::Csv, Format::Jsonl, Format::Parquet] {
+        let key_name = Some(shape.key.clone());
+        let map =
+            ExportedMap { schema: schema.clone(), key_name, key_kind: shape.key_kind, bindings: Vec::new() };
+        let mut exporter = Exporter::new(map, format).unwrap();
+        let mut bytes = exporter.header();
+        for (id, row) in (0_i64..).zip(&rows) {
+            let row = RowRef::new(&schema, row).unwrap();
+            bytes.extend(exporter.push(&Key::from(id), row, RowVersion(1), &|_| None).unwrap());
+        }
+        bytes.extend(exporter.finish().unwrap());
+
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, bytes).unwrap();
+        let lines = read_path(file.path(), format, &shape).unwrap();
+        assert_eq!(lines.map(|line| line.unwrap().row).collect::<Vec<_>>(), rows, "{format:?}");
+    }
 }

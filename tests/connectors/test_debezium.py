@@ -122,10 +122,11 @@ def base64_of(bytea):
 
 
 def test_values_that_an_update_leaves_out_are_kept(grid, kafka):
-    columns = "id i64, version i32, body str, scan bytes, pages i32, tag str, counts vector<f32,600>, sum i64, reader str"
+    columns = "id i64, version i32, body str, scan bytes, pages i32, tag str, counts vector<f32,600>, sum i64, reader str, "
+    columns += "tags list<str>, sums list<i64>, readers list<str>"
     paths = 'columns = { pages = "facts.pages", tag = "tags[1]", sum = "sums[2]", reader = "readers[1]" }'
     [row] = TABLES["documents"]
-    expected = {name: row[name] for name in ("id", "version", "body", "counts")}
+    expected = {name: row[name] for name in ("id", "version", "body", "counts", "tags", "sums", "readers")}
     expected |= dict(scan=base64_of(row["scan"]), pages=row["facts"]["pages"], tag=row["tags"][0], sum=row["sums"][1], reader=row["readers"][0])
     for name in replay(grid, kafka, "toast", ["documents.plain.avro", "documents.flat.schemaless"], lambda name: table(name, columns), ENVELOPE + paths):
         until_rows(grid, name, [expected])

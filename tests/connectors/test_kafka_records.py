@@ -109,6 +109,17 @@ def test_avro_has_logical_types_paths_references_and_the_defaults_of_later_schem
     assert [{name: row[name] for name in common} for row in rows] == [common] * 2
 
 
+def test_avro_arrays_are_lists(grid, kafka):
+    ids, tags = {"type": "array", "items": ["null", "long"]}, {"type": "array", "items": "string"}
+    serialize = register("listed-value", 1, record("Seen", id="long", ids=ids, tags=tags))
+    valid = {"id": 1, "ids": [2**53 + 1, -1], "tags": ["7", ""]}
+    records = [{"value": serialize(each)} for each in (valid, {"id": 2, "ids": [1, None], "tags": []})]
+    read(grid, kafka, "listed", table("listed", "id i64, ids list<i64>, tags list<str>"), 'encoding = "avro"', records)
+    grid.until_size("listed-in-dead", 1)
+    assert "`ids`: element 2 of the list is null" in errors(grid, "listed-in")[0]
+    eventually(lambda: [{name: row[name] for name in valid} for row in grid.rows("listed")] == [valid])
+
+
 def test_an_update_from_a_sink_is_no_event(grid, kafka):
     changes = enumerate(["snapshot", "update", "insert"])
     records = [{"value": json.dumps(reading(at * SENSORS)), "headers": {"op": op, "position": str(at)}} for at, op in changes]

@@ -74,6 +74,22 @@ def test_paths_and_logical_types_give_what_duckdb_gives(node):
     assert values(node, "nested", *columns) == duckdb.sql(f"select id, {casts} from '{path}' order by id").fetchall()
 
 
+def test_lists_pass_through_a_sorting_source_and_a_sink(node):
+    lists = """if(id % 7 = 0, null, [9007199254740993 + j for j in range(id % 4)]) as ids, [j || 'é"' for j in range(id % 3)] as tags"""
+    path = write(node, "listed", f"select * replace (if(id = 9, [1, null], ids) as ids) from (select *, {lists} from ({shuffled(600)}))")
+    columns = 'columns = [{ name = "ids", type = "list<i64>", nullable = true }, { name = "tags", type = "list<str>" },'
+    sink = '[sink.listed-out]\nconnection = "disk"\npath = "listed-out"\nmap = "listed"\nsnapshot = true\nmax_age = "1s"\n'
+    node.apply(readings("listed").replace("columns = [", columns) + source("listed") + sink)
+    node.until_size("listed", 599)
+    node.until_size("listed-dead", 1)
+    assert "`ids`: element 2 of the list is null" in node.rows("listed-dead")[0]["error"]
+
+    expected = duckdb.sql(f"select id, ids, tags from '{path}' where id <> 9 order by id").fetchall()
+    assert values(node, "listed", "ids", "tags") == expected
+    written = f"select distinct id, ids, tags from '{node.files}/listed-out/**/*.parquet' order by id"
+    eventually(lambda: duckdb.sql(written).fetchall() == expected, (AssertionError, duckdb.IOException))
+
+
 def shuffled(count):
     """Readings in no order, of which those of a sensor come in pairs of equal times."""
     time = f"epoch_ms({reading(0)['time']} + i // 10 * 30000)"

@@ -628,3 +628,23 @@ def test_kills_during_a_filtered_resync_lose_no_change(request, postgres, size):
     insert(postgres, table, end, end + 200)
     eventually(check)
     delete_source(cluster, postgres, table)
+
+
+def test_arrays_are_lists_in_a_source_and_in_sinks(pipe):
+    pipe.sql("create table t (id int primary key, ids bigint[], small int[], tags text[]); create table docs (id int primary key, tags jsonb)")
+    tags = ["", "NULL", " a,b ", '{"\\}', "line\nbreak\té"]
+    pipe.session.execute("insert into t values (1, '{9007199254740993,-1}', '{7}', %s), (2, '{}', null, '{}')", [tags])
+    sinks = "".join(
+        f'[sink.{pipe.name}-{table}]\nconnection = "db"\ntable = "{pipe.name}.{table}"\nmap = "{pipe.name}"\nsnapshot = true\n' for table in ("twin", "docs")
+    )
+    pipe.apply(sinks, ids="list<i64>", small="list<i64>", tags="list<str>")
+    pipe.until_equal("select * from t")
+    pipe.sql("insert into t select 3, ids, small, tags from t where id = 1; insert into t (id, ids) values (4, '{1,null}'), (5, '{{1},{2}}')")
+    pipe.until_equal("select * from t where id < 4")
+    pipe.grid.until_size(f"{pipe.name}-dead", 2)
+    assert any("`ids`: element 2 of the list is null" in letter["error"] for letter in pipe.grid.rows(f"{pipe.name}-dead"))
+
+    for table, columns in ("twin", "id, ids, small, tags"), ("docs", "id, tags"):
+        expected = pipe.sql(f"select {columns} from t where id < 4 order by id")
+        eventually(lambda: pipe.sql(f"select {columns} from {table} order by id") == expected, (AssertionError, psycopg.errors.UndefinedTable))
+        pipe.grid.run("delete", "sink", f"{pipe.name}-{table}", "--yes")

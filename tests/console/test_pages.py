@@ -250,6 +250,25 @@ def test_integers_beyond_2_to_the_53_are_shown_and_sent_exactly(grid, console):
     expect(console.row("Stored and new result", "Scored again")).to_contain_text(f"odd{BIG + 2}")
 
 
+def test_lists_are_shown_and_can_be_changed(empty, open_console, tmp_path):
+    (tmp_path / "users.toml").write_text("""format = 1
+        [map.users]
+        key = { name = "id", type = "i64" }
+        columns = [{ name = "seen", type = "list<i64>" }, { name = "tags", type = "list<str>" }]
+        scores = [{ name = "tier", type = "str" }]
+        [binding.tier]
+        map = "users"
+        decision = { column = "tier", rules = [{ name = "any", when = "tags IS NOT NULL", then = "gold" }], otherwise = "new", fallback = "new" }""")
+    empty.run("apply", "-f", tmp_path / "users.toml")
+    empty.http("maps/users/rows", [{"id": 1, "seen": [7, BIG], "tags": ["a"]}])
+    console = open_console(empty.nodes[0].address)
+    console.go("maps/users/row", key="1")
+    expect(console.card("Stored values")).to_contain_text(f"[7,{BIG}]")
+    console.card("What if?").get_by_label("seen", exact=True).fill(f"[{BIG + 2}]")
+    console.page.keyboard.press("Enter")
+    expect(console.row("Stored and new result", "Scored again")).to_contain_text(f"[{BIG + 2}]")
+
+
 def test_an_empty_grid_shows_how_to_begin(empty, open_console):
     console = open_console(empty.nodes[0].address)
     for path, text in [

@@ -22,6 +22,8 @@ COLUMNS = {
     "blob": "bytes",
     "time": "timestamp",
     "vector": "vector<f32,2>",
+    "ids": "list<i64>",
+    "tags": "list<str>",
 }
 HTTP = build_opener(ProxyHandler({}))
 

@@ -27,6 +27,8 @@ EXTREMES = {
         datetime(9999, 12, 31, 23, 59, 59, 999_000, UTC),
     ],
     "vector": [[-SINGLE_MAX, 2.0**-149], [-0.0, math.inf], [math.nan, 0.5]],
+    "ids": [[], [-(2**63), 2**24 + 1, 2**53 + 1, 2**63 - 1], [7] * 65_536],
+    "tags": [[], ["", "null", "7", '"\\\n\0é,😀']],
 }
 
 
@@ -99,6 +101,16 @@ def test_no_big_integer_is_rounded(rows, integer):
 def test_a_value_that_does_not_fit_is_rejected(rows):
     numbers = [("small", 2**31), ("n", 2**63), ("n", 0.5), ("n", 2.0**53), ("single", 1e39), ("text", 1)]
     assert_rejected(rows, [*numbers, ("vector", [1e39, 0.0]), ("vector", [1.0]), ("time", 1_700_000_000)])
+
+
+def test_an_element_that_does_not_fit_is_rejected_by_its_position(rows):
+    misfits = [*(("ids", [1, each]) for each in (None, 0.5, 2.0**53, 2**63, True)), ("tags", ["a", None]), ("tags", ["a", 1])]
+    for column, value in misfits:
+        with fails("invalid", match=f"`{column}`.*element 2"):
+            rows.put(key=1, row={column: value})
+    assert_rejected(rows, [*misfits, ("ids", 1), ("ids", [[1]]), ("tags", "a")])
+    with fails("invalid", match="more than 65536 elements"):
+        rows.put(key=1, row={"ids": [7] * 65_537})
 
 
 KEYS = {"i64": [-(2**63), 2**53, 2**53 + 1, 2**63 - 1], "str": ["1", "..", "a/b?c#%", "é😀"], "bytes": [b"\0", b"\xff"]}

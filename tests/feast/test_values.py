@@ -30,9 +30,10 @@ SCALARS = {
     "time_uuid": (t.TimeUuid, "str", IDS),
     "decimal": (t.Decimal, "str", [Decimal("0.10"), Decimal("-7.25")]),
 }
+LISTS = {"small": "list<i64>", "large": "list<i64>", "text": "list<str>"}
 FEATURES = {
     **SCALARS,
-    **{f"{name}_list": (t.Array(kind), None, [values, []]) for name, (kind, _, values) in SCALARS.items()},
+    **{f"{name}_list": (t.Array(kind), LISTS.get(name), [values, []]) for name, (kind, _, values) in SCALARS.items()},
     **{f"{name}_set": (t.Set(kind), None, [values, []]) for name, (kind, _, values) in SCALARS.items()},
     "json": (t.Json, "str", ['{"a": [1]}', "2"]),
     "image": (t.ImageBytes, "bytes", [b"GIF", b""]),
@@ -64,12 +65,14 @@ def test_every_type_with_nulls_and_unknown_or_repeated_entities(twins, grid):
 
 def test_any_value_survives_in_a_feature_of_any_type(store):
     vector = Field(name="vector", dtype=t.Array(t.Float32), vector_length=2)
-    view, entity = define({name: kind for name, (kind, _, _) in SCALARS.items()}, fields=[vector])
+    ids = Field(name="ids", dtype=t.Array(t.Int64))
+    view, entity = define({name: kind for name, (kind, _, _) in SCALARS.items()}, fields=[vector, ids])
     store.apply([view, entity])
     values = [Value(**{each.name: {} if each.message_type else each.default_value}) for each in Value.DESCRIPTOR.fields]
     values += [Value(double_val=nan), Value(float_val=nan), Value(float_val=3.4028234e38)]
     values += [Value(unix_timestamp_val=time) for time in (-(2**63), -62_135_596_800, 253_402_300_799, 2**40)]
     values += [Value(float_list_val={"val": elements}) for elements in ([1, 2], [1], [nan, inf])]
+    values += [Value(int64_list_val={"val": elements}) for elements in ([2**63 - 1], [0] * 65_537)]
     keys = [EntityKey(join_keys=["id"], entity_values=[Value(int64_val=at)]) for at in range(len(values))]
     rows = [{feature.name: value for feature in view.features} for value in values]
     online, progress = store.provider.online_store, []

@@ -34,7 +34,8 @@ class Column(Definition):
     """A column that clients write.
 
     Attributes:
-        type: `bool`, `i32`, `i64`, `f32`, `f64`, `str`, `bytes`, `timestamp` or `vector<f32,N>`.
+        type: `bool`, `i32`, `i64`, `f32`, `f64`, `str`, `bytes`, `timestamp`, `vector<f32,N>`, `list<i64>` or
+            `list<str>`.
         nullable: Whether a row may have null here.
         label: Whether its value becomes known after the row was scored. A label must be nullable, and only `Windows`
             with `on` may read it. A `bool` label adds the columns `NAME_at` and `NAME_changes`, with its times.

@@ -33,9 +33,10 @@ def to_matrix(rows: pd.DataFrame, kind: str) -> Any:
 
 
 def _integers(name: str, values: pd.Series, kind: str) -> Any:
-    """A column of integers is not converted through floats, which would round large ids."""
-    exact = np.array(values.tolist()) if pd.api.types.infer_dtype(values, skipna=False) == "integer" else None
-    numbers = exact[:, None] if exact is not None and exact.dtype.kind == "i" else _numbers(name, values)
+    """A column of integers, or of lists of them, is not converted through floats, which would round large ids."""
+    numbers = _numbers(name, values)
+    if (exact := np.array(values.tolist())).dtype.kind == "i":
+        numbers = exact.reshape(numbers.shape)
     with np.errstate(invalid="ignore"):
         integers = numbers.astype(DTYPES[kind])
     if (wrong := numbers[integers != numbers]).size:

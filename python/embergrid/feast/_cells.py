@@ -13,6 +13,8 @@ from .._values import EPOCH
 SECOND = timedelta(seconds=1)
 #: The years 1 to 9999. Feast's marker of a missing time is outside.
 EPOCH_SECONDS = range(-62_135_596_800, 253_402_300_800)
+#: The most elements of a list column.
+MAX_LIST = 65_536
 
 
 @dataclass(frozen=True)
@@ -56,8 +58,16 @@ class VectorCodec(Codec):
         return {"val": cell}
 
 
+class ListCodec(Codec):
+    def _encode(self, content: Any) -> Any:
+        return list(content.val) if len(content.val) <= MAX_LIST else None
+
+    def _decode(self, cell: Any) -> Any:
+        return {"val": cell}
+
+
 #: By the name of Feast's `ValueType`.
-SCALARS = {
+CODECS = {
     "BOOL": Codec("bool", "bool_val"),
     "INT32": Codec("i32", "int32_val"),
     "INT64": Codec("i64", "int64_val"),
@@ -72,6 +82,9 @@ SCALARS = {
     "PDF_BYTES": Codec("bytes", "bytes_val"),
     "IMAGE_BYTES": Codec("bytes", "bytes_val"),
     "UNIX_TIMESTAMP": TimeCodec("timestamp", "unix_timestamp_val"),
+    "INT32_LIST": ListCodec("list<i64>", "int32_list_val"),
+    "INT64_LIST": ListCodec("list<i64>", "int64_list_val"),
+    "STRING_LIST": ListCodec("list<str>", "string_list_val"),
 }
 
 
@@ -80,4 +93,4 @@ def codec_of(feature: Field) -> Codec | None:
     name, length = feature.dtype.to_value_type().name, feature.vector_length
     if name == "FLOAT_LIST" and length:
         return VectorCodec(f"vector<f32,{length}>", "float_list_val", length)
-    return SCALARS.get(name)
+    return CODECS.get(name)

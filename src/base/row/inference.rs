@@ -10,12 +10,14 @@
 //!    beyond 2^53.
 //! 4. A column that a model reads as integers is `i64`, so that a fraction is rejected instead of truncated.
 //! 5. A column without values has the type that the model reads.
+//! 6. Arrays of integers are a `list<i64>`, since a vector would round ids, and arrays of texts a
+//!    `list<str>`. Arrays with floats are a vector, and must all have one length.
 //!
 //! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_types::{Error, Result};
 
-use super::Kind;
+use super::{Kind, ListKind};
 
 /// An `f64` holds every integer up to this magnitude.
 const MAX_EXACT_INTEGER: u64 = 1 << f64::MANTISSA_DIGITS;
@@ -80,6 +82,23 @@ impl Observed {
         }
     }
 
+    /// The type of a column of arrays whose elements these values are; `None` if all arrays are empty. `len`
+    /// is the length of the arrays, if they all have the same. Fails if no type holds them.
+    pub fn array_kind(&self, len: Option<u32>) -> Result<Option<Kind>> {
+        let Some(element) = self.kind()? else { return Ok(None) };
+        match (element, len) {
+            (Kind::I64, _) => Ok(Some(Kind::List(ListKind::I64))),
+            (Kind::Str, _) => Ok(Some(Kind::List(ListKind::Str))),
+            (Kind::F64 | Kind::Bool, Some(len)) => Ok(Some(Kind::Vector(len))),
+            (Kind::F64 | Kind::Bool, None) => {
+                Err(Error::invalid(format!("its lists of {element} differ in length"))
+                    .hint("a vector has a fixed length, and only lists of integers or of texts may vary"))
+            }
+            _ => Err(Error::invalid(format!("no column holds lists of {element}"))
+                .hint("convert the elements to numbers or to texts")),
+        }
+    }
+
     /// Applies rules 3 and 4 to a column of this `kind` that a model reads as `input`.
     fn adapt(&self, kind: Kind, input: Kind) -> Kind {
         match (kind, widen(input)) {
@@ -135,6 +154,21 @@ mod tests {
         }
         assert!(observed(&[F64, Str]).feature_kind(F32).is_err());
         assert_eq!(observed(&[F64, Str]).text_feature_kind(F32), F64);
+    }
+
+    #[test]
+    fn only_arrays_with_floats_are_vectors() {
+        for (elements, len, expected) in [
+            (&[][..], Some(0), None),
+            (&[I32, I64], Some(2), Some(List(ListKind::I64))),
+            (&[Str], None, Some(List(ListKind::Str))),
+            (&[I64, F64], Some(2), Some(Vector(2))),
+        ] {
+            assert_eq!(observed(elements).array_kind(len), Ok(expected));
+        }
+        for (elements, len) in [(&[F64][..], None), (&[I64, Str], Some(2)), (&[Timestamp], Some(1))] {
+            assert!(observed(elements).array_kind(len).is_err(), "{elements:?}");
+        }
     }
 
     #[test]

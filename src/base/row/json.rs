@@ -171,17 +171,22 @@ pub(super) fn vector(column: &Column, elements: &[Value]) -> Result<Vec<u8>> {
 fn list(column: &Column, kind: ListKind, elements: &[Value]) -> Result<ListBuf> {
     let mut list = ListBuf::new(kind);
     for element in elements {
-        let value = match element {
-            Value::Null => Scalar::Null,
-            Value::Bool(flag) => Scalar::Bool(*flag),
-            Value::Number(written) => number(column, written)?,
-            Value::String(text) if kind == ListKind::I64 && is_integer(text) => {
-                Scalar::I64(text.parse().map_err(|_| mistyped(column, "a list of integers beyond i64"))?)
-            }
-            Value::String(text) => Scalar::Str(text),
-            Value::Array(_) | Value::Object(_) => return Err(mistyped(column, "a nested value")),
+        let pushed = match element {
+            Value::Null => list.push(Scalar::Null),
+            Value::Bool(flag) => list.push(Scalar::Bool(*flag)),
+            Value::Number(number) if let Some(integer) = number.as_i64() => list.push(Scalar::I64(integer)),
+            Value::Number(number) => match number.as_f64() {
+                Some(float) if number.is_f64() => list.push(Scalar::F64(float)),
+                _ => Err(list.rejection(format_args!("{number} does not fit"))),
+            },
+            Value::String(text) if kind == ListKind::I64 && is_integer(text) => match text.parse() {
+                Ok(integer) => list.push(Scalar::I64(integer)),
+                Err(_) => Err(list.rejection(format_args!("{text:.40} does not fit"))),
+            },
+            Value::String(text) => list.push(Scalar::Str(text)),
+            Value::Array(_) | Value::Object(_) => Err(list.rejection("it is a nested value")),
         };
-        list.push(value).map_err(|error| error.within(format_args!("the column `{}`", column.name)))?;
+        pushed.map_err(|error| error.within(format_args!("the column `{}`", column.name)))?;
     }
     Ok(list)
 }

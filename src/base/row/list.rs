@@ -202,6 +202,11 @@ impl ListBuf {
         Ok(())
     }
 
+    /// The rejection of the next element, for one that is no [`Scalar`]. `why` is a clause about it.
+    pub(super) fn rejection(&self, why: impl fmt::Display) -> Error {
+        Error::invalid(format!("element {} of the {}: {why}", self.len + 1, Kind::List(self.view().kind())))
+    }
+
     /// The list, borrowed.
     pub fn view(&self) -> ListRef<'_> {
         ListRef(&self.bytes)
@@ -285,7 +290,7 @@ mod tests {
             (json!({"ids": [true]}), "element 1 of the list<i64>: true is of another type"),
             (json!({"ids": [u64::MAX]}), "does not fit"),
             (json!({"ids": [1e17]}), "may have been rounded"),
-            (json!({"ids": [[1]]}), "the column `ids` is list<i64>, not a nested value"),
+            (json!({"ids": [[1]]}), "element 1 of the list<i64>: it is a nested value"),
             (json!({"ids": 1}), "the column `ids` is list<i64>: 1 is of another type"),
             (json!({"tags": ["a", 7]}), "element 2 of the list<str>: 7 is of another type"),
             (json!({"ids": vec![0; MAX_LIST + 1]}), "more than 65536 elements"),

@@ -122,10 +122,8 @@ impl Features {
             return if column.is_epoch { Kind::Timestamp } else { column.kind() };
         };
 
-        if let Some(len) = column.vector_len
-            && !matches!(input.kind, ElementKind::Str | ElementKind::Bytes)
-        {
-            return Kind::Vector(len);
+        if column.vector_len.is_some() && !matches!(input.kind, ElementKind::Str | ElementKind::Bytes) {
+            return column.kind();
         }
 
         let read_as = match input.text_categories.get(at).copied().flatten() {

@@ -65,9 +65,11 @@ pub(super) struct ColumnStats {
     pub(super) fractions: u64,
     /// The first value that is not a number.
     pub(super) first_text: Option<String>,
-    /// The number of elements in each cell, if all cells are JSON arrays of the same length. `map export`
-    /// writes vectors in that form.
+    /// The number of elements in each cell, if all cells are JSON arrays of numbers of the same length.
+    /// `map export` writes vectors in that form.
     pub(super) vector_len: Option<u32>,
+    /// The types of the elements, while all cells are JSON arrays.
+    elements: Option<Observed>,
     /// The hashes of a key candidate's values; `None` after the first duplicate.
     distinct: Option<HashSet<u64>>,
 }
@@ -207,12 +209,17 @@ fn is_identifier(cell: &str) -> bool {
             || cell.parse::<i64>().is_err())
 }
 
-/// The length of a cell that is a JSON array of numbers.
-fn vector_len(cell: &str) -> Option<u32> {
-    let elements: Vec<Value> = serde_json::from_str(cell).ok()?;
-    let is_number =
-        |element: &Value| element.is_number() || element.as_str().and_then(special_float).is_some();
-    u32::try_from(elements.len()).ok().filter(|len| *len > 0 && elements.iter().all(is_number))
+/// The type of an element of a JSON array; `None` if neither a list nor a vector can hold it.
+fn element_kind(element: &Value) -> Option<Kind> {
+    match element {
+        Value::Number(number) if number.is_i64() => Some(Kind::I64),
+        // A larger integer is probably an id, which a vector would round.
+        Value::Number(number) if number.is_u64() => None,
+        Value::Number(_) => Some(Kind::F64),
+        Value::String(text) if special_float(text).is_some() => Some(Kind::F64),
+        Value::String(_) => Some(Kind::Str),
+        _ => None,
+    }
 }
 
 /// Picks the best-ranked column whose values are unique.
@@ -289,6 +296,7 @@ impl ColumnStats {
             fractions: 0,
             first_text: None,
             vector_len: None,
+            elements: Some(Observed::default()),
             distinct: may_be_key.then(HashSet::new),
         }
     }
@@ -308,10 +316,7 @@ impl ColumnStats {
             return;
         }
 
-        if self.filled == 0 || self.vector_len.is_some() {
-            self.vector_len =
-                vector_len(cell).filter(|len| self.vector_len.is_none_or(|known| known == *len));
-        }
+        self.see_array(cell);
         self.filled += 1;
         self.bytes += cell.len() as u64;
         self.longest = self.longest.max(cell.len());
@@ -342,6 +347,26 @@ impl ColumnStats {
         self.is_identifier |= number.is_infinite() && cell.contains(['e', 'E']);
         self.min = self.min.min(number);
         self.max = self.max.max(number);
+    }
+
+    /// Adds the elements of a cell that is not empty, if it and all earlier ones are JSON arrays.
+    fn see_array(&mut self, cell: &str) {
+        let Some(elements) = &mut self.elements else { return };
+        let Ok(array) = serde_json::from_str::<Vec<Value>>(cell) else {
+            self.elements = None;
+            self.vector_len = None;
+            return;
+        };
+
+        let kinds: Option<Vec<Kind>> = array.iter().map(element_kind).collect();
+        let is_numeric = kinds.as_ref().is_some_and(|kinds| kinds.iter().all(|kind| kind.is_numeric()));
+        let len = u32::try_from(array.len()).ok().filter(|len| *len > 0 && is_numeric);
+        self.vector_len = if self.filled == 0 || self.vector_len == len { len } else { None };
+
+        match kinds {
+            Some(kinds) => kinds.into_iter().for_each(|kind| elements.add(kind)),
+            None => self.elements = None,
+        }
     }
 
     fn holds_times(&self, unit: TimeUnit) -> bool {
@@ -376,6 +401,12 @@ impl ColumnStats {
 
     /// The type that the cells suggest. A model that reads the column may override it.
     pub(super) fn kind(&self) -> Kind {
+        // Arrays that fit no type, such as those of floats in several lengths, stay JSON text.
+        if let Some(elements) = &self.elements
+            && let Ok(Some(kind)) = elements.array_kind(self.vector_len)
+        {
+            return kind;
+        }
         if self.is_identifier { Kind::Str } else { self.values.text_kind() }
     }
 

@@ -426,6 +426,16 @@ fn a_named_column_of_vectors_fills_several_elements() {
 }
 
 #[test]
+fn arrays_are_lists_or_vectors_by_their_elements() {
+    let rows = r#"id,ids,tags,embedding,ragged,holes,note
+1,"[108775015,2]","[""a""]","[1,2]",[0.5],"[1,null]",[1]
+2,[],,"[0.5,1]","[0.5,1]",[2],x
+"#;
+    let kinds: Vec<_> = table(rows, None).columns.iter().map(|column| column.kind().to_string()).collect();
+    assert_eq!(kinds, ["list<i64>", "list<str>", "vector<f32,2>", "str", "str", "str"]);
+}
+
+#[test]
 fn rows_that_can_be_read_only_once_are_rejected() {
     let path = std::path::PathBuf::from("/dev/null");
     let rejection = Table::read(&path, "things", None, &Dialect::default()).unwrap_err();

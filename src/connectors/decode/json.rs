@@ -61,8 +61,8 @@ struct Node {
 struct Leaf {
     /// The index in [`Members::slots`].
     slot: usize,
-    /// Whether the elements of an array are kept, for a vector column. Otherwise an empty array stands in for
-    /// it.
+    /// Whether the elements of an array are kept, for a vector or a list. Otherwise an empty array stands in
+    /// for it.
     depth: Depth,
     /// Whether a `bytes` column reads the value, so that a string stands for base64.
     is_base64: bool,
@@ -106,10 +106,10 @@ impl JsonReader {
         let mut slots = deleted_slot + 1;
 
         for input in mapping.inputs() {
-            let is_vector = mapping.kinds(input).any(|kind| matches!(kind, Kind::Vector(_)));
+            let is_array = mapping.kinds(input).any(|kind| matches!(kind, Kind::Vector(_) | Kind::List(_)));
             let leaf = Leaf {
                 slot: input.index,
-                depth: if is_vector { Depth::Vector } else { Depth::Scalar },
+                depth: if is_array { Depth::Vector } else { Depth::Scalar },
                 is_base64: mapping.kinds(input).any(|kind| kind == Kind::Bytes),
             };
             root.child(&input.name).leaf = Some(leaf);

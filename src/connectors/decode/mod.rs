@@ -30,16 +30,17 @@
 //!
 //! - `json`: one object, after an optional 5-byte prefix of a schema registry. The members of a null object
 //!   are null.
-//! - `csv`: one record. An empty cell is null, and a vector is a JSON array or the cells `v_0`, `v_1` and so
-//!   on. A file's header shows the delimiter (`,`, `;`, `|` or tab); with the source's `header` it is a
-//!   comma.
+//! - `csv`: one record. An empty cell is null, and a list is a JSON array. So is a vector, unless it is the
+//!   cells `v_0`, `v_1` and so on. A file's header shows the delimiter (`,`, `;`, `|` or tab); with the
+//!   source's `header` it is a comma.
 //! - `text`: a line of up to 64 KiB that `pattern` matches. Named groups convert like cells of CSV.
 //! - `protobuf`: a message of up to 1 MiB, with or without Confluent's prefix. Enums are their names, a
-//!   `Timestamp` is a time, a wrapper is its value, and repeated numbers are a vector. An unset field has its
-//!   default if it declares one, or has no presence.
+//!   `Timestamp` is a time, a wrapper is its value, and a repeated field is a vector or a list. An unset
+//!   field has its default if it declares one, or has no presence.
 //!
 //! An optional group that takes no part in the match, an unset Protobuf field with presence, and an empty
-//! repeated field are null in a put, and leave their column alone in an update.
+//! repeated field are null in a put, and leave their column alone in an update. For a list column, a put
+//! takes the empty repeated field as the empty list.
 
 mod changes;
 mod csv;

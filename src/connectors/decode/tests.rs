@@ -21,6 +21,7 @@ columns = [
   { name = 'at', type = 'timestamp', nullable = true }, { name = 'note', type = 'str', nullable = true },
   { name = 'blob', type = 'bytes', nullable = true }, { name = 'v', type = 'vector<f32,2>', nullable = true },
   { name = 'n', type = 'i64', nullable = true },
+  { name = 'ids', type = 'list<i64>', nullable = true }, { name = 'tags', type = 'list<str>', nullable = true },
 ]
 scores = [{ name = 'fraud', type = 'f32' }]
 ";
@@ -96,6 +97,8 @@ fn json_converts_as_in_map_load() {
         r#""at": 1709208000250, "v": [1, "NaN"], "note": """#,
         r#""n": "1850000000000000123""#,
         r#""id": "8", "note": null"#,
+        r#""ids": [9007199254740993, "2"], "tags": ["a\n", ""]"#,
+        r#""ids": [], "tags": null"#,
     ];
     let invalid = [
         r#""amount": 18446744073709551617"#,
@@ -105,6 +108,10 @@ fn json_converts_as_in_map_load() {
         r#""v": [1, 100000000000000000000001]"#,
         r#""v": [1, 100000000000000000000]"#,
         r#""v": [1]"#,
+        r#""ids": [1, null]"#,
+        r#""ids": [1.5]"#,
+        r#""ids": [18446744073709551616]"#,
+        r#""tags": [["a"]]"#,
         r#""at": 1709208000"#,
         r#""n": 1.5"#,
         r#""n": {"a": 1}"#,
@@ -246,7 +253,7 @@ fn descriptor_set() -> Vec<u8> {
         let field = |(&(name, kind, type_name), number): (&(&str, Type, &str), i32)| FieldDescriptorProto {
             name: Some(name.into()),
             number: Some(number),
-            label: Some(if name == "v" { Label::Repeated } else { Label::Optional }.into()),
+            label: Some(if ["v", "seen"].contains(&name) { Label::Repeated } else { Label::Optional }.into()),
             r#type: Some(kind.into()),
             type_name: (!type_name.is_empty()).then(|| type_name.into()),
             ..Default::default()
@@ -272,6 +279,7 @@ fn descriptor_set() -> Vec<u8> {
         ("note", Type::Enum, ".shop.Channel"),
         ("n", Type::Message, ".google.protobuf.Int64Value"),
         ("v", Type::Float, ""),
+        ("seen", Type::Int64, ""),
     ];
     let mut shop = file("shop", vec![message("Other", &[]), message("Payment", &payment)]);
     let value = |(name, number): (&str, i32)| EnumValueDescriptorProto {
@@ -308,6 +316,23 @@ fn protobuf_has_defaults_enums_and_well_known_types() {
     for indexes in [&[][..], &[0], &[2, 4], &[4, 2, 0]] {
         assert!(decoder.check_message_indexes(indexes).is_err(), "{indexes:?}");
     }
+}
+
+#[test]
+fn a_repeated_field_fills_a_list_and_is_empty_if_unset() {
+    let decode = |spec: &str, record: &[u8]| {
+        let mapping = source(&format!("columns.ids = 'seen'\n{spec}")).mapping().unwrap();
+        let reader = ProtobufReader::new(&mapping, &descriptor_set(), "shop.Payment").unwrap();
+        Decoder { mapping, reader: Reader::Protobuf(reader), debezium: None }.decode(&metadata(b""), record)
+    };
+    assert_eq!(
+        values(decode("", b"\x12\x01c\x42\x05\x07\x81\x80\x80\x08"))["ids"],
+        json!([7, (1 << 24) + 1])
+    );
+    assert_eq!(values(decode("", b"\x12\x01c"))["ids"], json!([]));
+
+    let error = decode("write = 'update'\nset = ['ids']", b"\x12\x01c").unwrap_err();
+    assert!(error.message.contains("sets no column"), "{error}");
 }
 
 #[test]

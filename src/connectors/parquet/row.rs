@@ -190,6 +190,7 @@ impl Row<'_> {
                 Field::Scalar(Scalar::Vector(vector)) if vector.as_le_bytes().len() > MAX_SHOWN_BYTES => {
                     continue;
                 }
+                Field::Json(json) if json.to_string().len() > MAX_SHOWN_BYTES => continue,
                 Field::Json(json) => json,
                 field => {
                     let Some(scalar) = field.as_scalar() else { continue };
@@ -220,6 +221,7 @@ impl Fields for Row<'_> {
         let field = match self.value(*place)? {
             Value::Scalar(scalar) => Field::Scalar(scalar),
             Value::Text(text) => Field::Text(text.into()),
+            Value::Array(array) => Field::Json(array),
         };
         field.follow(rest)
     }

@@ -111,6 +111,7 @@ pub(super) fn pack<'a>(values: impl Iterator<Item = Result<Value<'a>>>) -> Vec<u
             Ok(Value::Scalar(Scalar::Vector(vector))) => append(&mut packed, b'v', vector.as_le_bytes()),
             Ok(Value::Scalar(Scalar::List(list))) => append(&mut packed, b'l', list.as_bytes()),
             Ok(Value::Text(text)) => append(&mut packed, b't', text.as_bytes()),
+            Ok(Value::Array(array)) => append(&mut packed, b'a', array.to_string().as_bytes()),
             Err(error) => append(&mut packed, b'!', error.message.as_bytes()),
         }
     }
@@ -157,6 +158,7 @@ fn take<'a>(packed: &mut &'a [u8]) -> Option<Result<Value<'a>>> {
         b'v' => Scalar::Vector(VectorRef::from_le_bytes(bytes)),
         b'l' => Scalar::List(ListRef::new(bytes)?),
         b't' => return Some(Ok(Value::Text(str::from_utf8(bytes).ok()?))),
+        b'a' => return Some(Ok(Value::Array(serde_json::from_slice(bytes).ok()?))),
         b'!' => return Some(Err(Error::invalid(str::from_utf8(bytes).ok()?.to_owned()))),
         b'>' => return Some(Err(too_long())),
         _ => return None,
@@ -186,6 +188,7 @@ mod tests {
         ];
         let mut values = Vec::from(scalars.map(|scalar| Ok(Value::Scalar(scalar))));
         values.extend([Ok(Value::Text("1.50")), Err(Error::invalid("broken"))]);
+        values.push(Ok(Value::Array(serde_json::json!([i64::MIN, null, "é"]))));
 
         let mut writer = SpillWriter::new(0, &Scratch(std::env::temp_dir()));
         (0..1_000).for_each(|rank| writer.push(1_000 - rank, &pack(values.iter().cloned())).unwrap());

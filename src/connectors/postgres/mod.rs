@@ -19,7 +19,7 @@
 //! - A snapshot comes first with `start = "earliest"`, and again whenever the table changes in a way that the
 //!   stream does not carry. For its rows `@time` is the time of the snapshot, and there is no `@id`.
 //! - `boolean`, `bytea` and timestamps keep their type; one without a zone is UTC. An array becomes JSON
-//!   text, which fits a vector. All else is parsed from its text by the map's column.
+//!   text, which fits a vector or a list. All else is parsed from its text by the map's column.
 //!
 //! The requirements are in `docs/reference/postgres.md`.
 //!

@@ -5,7 +5,7 @@
 
 use std::{fmt::Write, iter::Peekable, str::Chars};
 
-use embergrid_base::row::Scalar;
+use embergrid_base::row::{Scalar, scalar_to_json};
 use embergrid_types::Timestamp;
 use serde_json::Value;
 
@@ -86,8 +86,8 @@ fn parse_quoted(chars: &mut Peekable<Chars<'_>>) -> Option<String> {
     }
 }
 
-/// Formats a value, or returns `None` for null. A vector is written as the array `{1,2}` if `is_array`, and
-/// otherwise as `[1,2]`, the form of JSON and of pgvector.
+/// Formats a value, or returns `None` for null. A vector or a list is written as the array `{1,2}` if
+/// `is_array`, and otherwise as `[1,2]`, the form of JSON and of pgvector.
 pub(super) fn format(value: Scalar<'_>, is_array: bool) -> Option<String> {
     Some(match value {
         Scalar::Null => return None,
@@ -109,10 +109,13 @@ pub(super) fn format(value: Scalar<'_>, is_array: bool) -> Option<String> {
             let elements = vector.iter().map(|element| element.to_string()).collect::<Vec<_>>().join(",");
             if is_array { format!("{{{elements}}}") } else { format!("[{elements}]") }
         }
-        Scalar::List(_) => {
-            let json = embergrid_base::row::scalar_to_json(value).to_string();
-            if is_array { format!("{{{}}}", &json[1..json.len() - 1]) } else { json }
+        Scalar::List(list) if is_array => {
+            // A text is always quoted: a bare one would lose its spaces, and `NULL` would be a null.
+            let quoted = |text: &str| format!("\"{}\"", text.replace('\\', r"\\").replace('"', "\\\""));
+            let elements = list.integers().map(|integer| integer.to_string()).chain(list.texts().map(quoted));
+            format!("{{{}}}", elements.collect::<Vec<_>>().join(","))
         }
+        Scalar::List(_) => scalar_to_json(value).to_string(),
     })
 }
 

@@ -6,13 +6,15 @@
 //! the nulls and lists back.
 
 use ::parquet::{
+    basic::Type,
     column::reader::{ColumnReader, ColumnReaderImpl, get_column_reader},
     data_type::{ByteArray, DataType},
     errors::ParquetError,
     schema::types::ColumnDescPtr,
 };
-use embergrid_base::row::{Kind, Scalar, VectorRef, rounds_integer};
+use embergrid_base::row::{MAX_LIST, MAX_ROW_BYTES, Scalar, VectorRef, parse_lossless};
 use embergrid_types::Timestamp;
+use serde_json::Value as Json;
 
 use super::{corrupt, external, field::Logical, pages::Pages, path::Entry};
 use crate::logical::{decimal_text, time_text, uuid_text};
@@ -20,13 +22,15 @@ use crate::logical::{decimal_text, time_text, uuid_text};
 const DAY_MS: i64 = 86_400_000;
 
 /// The value of one column in one row.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub enum Value<'a> {
     /// A value of a type that the columns of a map can have, or null.
     Scalar(Scalar<'a>),
     /// A decimal, a UUID, a time of day, an interval or an integer beyond `i64`, to be parsed by the type of
     /// its column.
     Text(&'a str),
+    /// A list of other than floats. As in a JSON file, its column decides whether it is a list or a vector.
+    Array(Json),
 }
 
 /// An owned [`Value`].
@@ -37,6 +41,8 @@ pub(super) enum Cell {
     Text(String),
     /// Little-endian floats.
     Vector(Vec<u8>),
+    /// The elements of a list of other than floats.
+    Array(Vec<Cell>),
     /// The values of one leaf column within a list or a map, each with its repetition level.
     Entries(Vec<Entry>),
     /// The reason why only this row cannot be read.
@@ -51,38 +57,56 @@ impl Cell {
             Cell::Bytes(bytes) => Scalar::Bytes(bytes.data()),
             Cell::Vector(bytes) => Scalar::Vector(VectorRef::from_le_bytes(bytes)),
             Cell::Text(text) => return Ok(Value::Text(text)),
+            Cell::Array(elements) => return array(elements).map(Value::Array),
             Cell::Entries(_) => return Err("it is a list or a map"),
             Cell::Invalid(why) => return Err(why),
         }))
     }
 
-    /// Appends an element to a vector.
-    fn push(&mut self, element: Option<Cell>) {
-        let Cell::Vector(bytes) = self else { return };
-        let number = match &element {
-            Some(Cell::Fixed(number)) => number.as_f64(),
-            Some(Cell::Text(number)) => number.parse().ok(),
-            _ => None,
-        };
-        let is_rounded = |nearest| match &element {
-            Some(Cell::Fixed(Scalar::I64(integer))) => rounds_integer(Kind::F32, integer, nearest),
-            Some(Cell::Text(text)) => rounds_integer(Kind::F32, text, nearest),
-            _ => false,
-        };
-
-        match number {
-            Some(number) if is_rounded(number) => {
-                *self = Cell::Invalid(
-                    "an integer of the list would be rounded as a float; to allow that, write floats",
-                )
+    /// Appends an element to a vector or an array.
+    fn push(&mut self, element: Cell) {
+        match self {
+            Cell::Array(elements) if elements.len() < MAX_LIST => elements.push(element),
+            Cell::Array(_) => *self = Cell::Invalid("the list has more than 65,536 elements"),
+            Cell::Vector(bytes) => {
+                let number = if let Cell::Fixed(number) = element { number.as_f64() } else { None };
+                match number {
+                    Some(number) if (number as f32).is_finite() || !number.is_finite() => {
+                        bytes.extend_from_slice(&(number as f32).to_le_bytes());
+                    }
+                    Some(_) => *self = Cell::Invalid("an element of the list is beyond the range of f32"),
+                    None => *self = Cell::Invalid("an element of the list is null"),
+                }
             }
-            Some(number) if (number as f32).is_finite() || !number.is_finite() => {
-                bytes.extend_from_slice(&(number as f32).to_le_bytes());
-            }
-            Some(_) => *self = Cell::Invalid("an element of the list is beyond the range of f32"),
-            None => *self = Cell::Invalid("an element of the list is null"),
+            _ => {}
         }
     }
+}
+
+/// The elements of a list as a JSON array.
+///
+/// This copies the texts, so it is done for one row at a time, and bounded: in the file, each element may be
+/// a reference of a few bits to a huge text in the dictionary.
+fn array(elements: &[Cell]) -> Result<Json, &'static str> {
+    let mut array = Vec::with_capacity(elements.len());
+    let mut text_bytes = 0;
+    for element in elements {
+        array.push(match element.value()? {
+            Value::Scalar(Scalar::Str(text)) => {
+                text_bytes += text.len();
+                if text_bytes > MAX_ROW_BYTES {
+                    return Err("the texts of the list have more than 1 MiB");
+                }
+                Json::from(text)
+            }
+            // What remains of the scalars is an integer or null.
+            Value::Scalar(scalar) => Json::from(scalar.as_i64()),
+            // A decimal becomes a number, and a UUID a string.
+            Value::Text(text) => parse_lossless(text).unwrap_or_else(|_| Json::from(text)),
+            Value::Array(inner) => inner,
+        });
+    }
+    Ok(Json::Array(array))
 }
 
 /// The decoder of one column chunk.
@@ -90,7 +114,7 @@ pub(super) struct Column {
     reader: ColumnReader,
     descriptor: ColumnDescPtr,
     logical: Logical,
-    /// Whether a list becomes [`Cell::Entries`], from which single items can be picked, instead of a vector.
+    /// Whether a list becomes [`Cell::Entries`], from which single items can be picked, instead of one value.
     keeps_entries: bool,
 }
 
@@ -180,19 +204,23 @@ impl Column {
         // A definition level of at least `element` stands for an element, `element - 1` for an empty list,
         // and a lower one for a null list.
         let element = self.descriptor.repeated_ancestor_def_level();
+        let has_floats = self.logical == Logical::Float16
+            || matches!(self.descriptor.physical_type(), Type::FLOAT | Type::DOUBLE);
         let mut lists = Vec::new();
         for (&level, &repetition) in levels.definition.iter().zip(&levels.repetition) {
             if repetition == 0 {
                 lists.push(if level < element - 1 {
                     Cell::Fixed(Scalar::Null)
-                } else {
+                } else if has_floats {
                     Cell::Vector(Vec::new())
+                } else {
+                    Cell::Array(Vec::new())
                 });
             }
             if level >= element
                 && let Some(list) = lists.last_mut()
             {
-                list.push(next(level));
+                list.push(next(level).unwrap_or(Cell::Fixed(Scalar::Null)));
             }
         }
         lists

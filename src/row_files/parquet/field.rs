@@ -50,7 +50,7 @@ pub(super) struct Field {
 #[derive(Clone, Debug)]
 pub(super) enum Form {
     Single,
-    /// A list or a map, with its node in the schema. Only a list of numbers can be read whole, as a vector.
+    /// A list or a map, with its node in the schema. Only a list of numbers or texts can be read whole.
     Collection(TypePtr),
     /// The entries of one leaf column within a collection.
     Entries,
@@ -93,16 +93,17 @@ fn field(schema: &SchemaDescriptor, leaf: usize) -> Field {
     // If the parent is annotated as a list or a map, it is the collection and gives the field its name.
     let annotated = parent.filter(|parent| parent.get_basic_info().converted_type() != ConvertedType::NONE);
     let has_one_leaf = node.is_primitive() || (node.get_fields().len() == 1 && parts + 1 == path.len());
-    let is_numeric = |logical: &Logical| match logical {
+    let is_element = |logical: &Logical| match logical {
         Logical::Plain => {
             matches!(column.physical_type(), Type::INT32 | Type::INT64 | Type::FLOAT | Type::DOUBLE)
         }
-        other => matches!(other, Logical::Unsigned | Logical::Float16 | Logical::Decimal { .. }),
+        Logical::Unsigned | Logical::Float16 | Logical::Decimal { .. } | Logical::Str | Logical::Uuid => true,
+        Logical::Date | Logical::Time { .. } | Logical::Interval | Logical::Timestamp { .. } => false,
     };
     let elements = logical(column)
         .ok()
-        .filter(|logical| has_one_leaf && column.max_rep_level() == 1 && is_numeric(logical))
-        .ok_or_else(|| "a map, or a list of other than numbers".to_owned());
+        .filter(|logical| has_one_leaf && column.max_rep_level() == 1 && is_element(logical))
+        .ok_or_else(|| "a map, or a list of other than numbers or strings".to_owned());
 
     named(
         parts - usize::from(annotated.is_some()),

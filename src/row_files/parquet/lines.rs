@@ -1,12 +1,12 @@
 //! Turns the rows of a Parquet file into the keys and packed rows of a map. The file's columns are matched
 //! against the map's schema by the same [`Plan`] as the header of a CSV file.
 
-use std::{fs::File, ops::Range, sync::Arc};
+use std::{fmt::Display, fs::File, ops::Range, sync::Arc};
 
 use embergrid_base::{
     load::Fault,
     row::{
-        Builder, EmptyKeys, Kind, Scalar,
+        Builder, EmptyKeys, Kind, Scalar, set_json,
         text::{set_elements, set_text},
     },
 };
@@ -137,10 +137,8 @@ impl Packer {
                 Key::new(KeyRef::Bytes(bytes), None)?
             }
             Value::Scalar(Scalar::Null) => return Err(Error::invalid("the key is missing: it is null")),
-            Value::Scalar(other) => {
-                return Err(Error::invalid(format!("{other} is not a key of this map"))
-                    .hint("a key is a string, an integer, or binary if the map's keys are bytes"));
-            }
+            Value::Scalar(other) => return Err(not_a_key(other)),
+            Value::Array(_) => return Err(not_a_key("a list")),
         };
         if !self.plan.is_export {
             self.empty_keys.check(&key)?;
@@ -160,8 +158,14 @@ impl Packer {
             }
             Value::Scalar(scalar) => builder.set(column, scalar),
             Value::Text(text) => set_text(builder, column, text),
+            Value::Array(array) => set_json(builder, column, &array),
         }
     }
+}
+
+fn not_a_key(value: impl Display) -> Error {
+    Error::invalid(format!("{value} is not a key of this map"))
+        .hint("a key is a string, an integer, or binary if the map's keys are bytes")
 }
 
 /// Formats a value as a CSV cell would have it, for a vector whose elements are in separate columns of the
@@ -173,5 +177,6 @@ fn element(value: Value<'_>) -> String {
         Value::Scalar(Scalar::F64(number)) => format!("{number:?}"),
         Value::Scalar(other) => other.to_string(),
         Value::Text(text) => text.to_owned(),
+        Value::Array(array) => array.to_string(),
     }
 }

@@ -10,10 +10,11 @@
 //! - string, enum, JSON: `str`
 //! - binary, BSON, geometry (WKB): `bytes`
 //! - timestamp in any unit, INT96, date: `timestamp`, rounded down to milliseconds
-//! - list of numbers: vector
+//! - list of floats: vector
+//! - list of integers, decimals, strings or UUIDs: a JSON array, which fills a list or a vector
 //!
 //! Each type of column is written as its Parquet counterpart: a timestamp in milliseconds and UTC, and a
-//! vector as a list of floats.
+//! vector or a list as the standard list of three levels, whose elements are required.
 //!
 //! A field of a struct is named by its dotted path, and a [`Place`] reaches into lists and maps. A timestamp
 //! without a time zone is read as UTC, unless `map load` is given `--timezone`; a date is its midnight in

@@ -43,7 +43,7 @@ const MAX_FIXED_BYTES: i32 = 64 << 10;
 const ENTRY_BYTES: u64 = 32;
 /// The charge for an element of a list: run-length encoding lets a tiny page hold a huge row.
 const ELEMENT_BYTES: u64 = 16;
-/// The charge for an element of a list that is decoded into separate cells, instead of a vector of floats.
+/// The charge for an element of a list that is kept with its repetition level, for a path to pick from.
 const KEPT_ELEMENT_BYTES: u64 = 64;
 
 /// The memory of the pages of one row group, in bytes.

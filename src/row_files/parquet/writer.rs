@@ -30,9 +30,9 @@ pub struct Writer {
 /// The values of one column in the open row group. Only the vector of its physical type is used.
 struct Buffer {
     kind: Kind,
-    /// Parquet's definition levels: 0 for a null, 1 for a value, and 2 for an element of a vector.
+    /// Parquet's definition levels: 0 for a null, 1 for a value or an empty list, and 2 for an element.
     definition: Vec<i16>,
-    /// Parquet's repetition levels, for vectors only: 0 begins a row, and 1 continues it.
+    /// Parquet's repetition levels, for vectors and lists only: 0 begins a row, and 1 continues it.
     repetition: Vec<i16>,
     values: Values,
 }
@@ -50,7 +50,8 @@ struct Values {
 impl Writer {
     /// Begins a file with columns of these names and types. The first is [the key](Kind::of_key).
     pub fn new(columns: &[(&str, Kind)]) -> Result<Self> {
-        let fields = columns.iter().map(|(name, kind)| field(name, *kind).map(Arc::new));
+        let fields =
+            columns.iter().map(|(name, kind)| field(name, *kind, Repetition::OPTIONAL).map(Arc::new));
         let fields = fields.collect::<std::result::Result<_, _>>().map_err(failed)?;
         let schema = Type::group_type_builder("schema").with_fields(fields).build().map_err(failed)?;
         let properties = WriterProperties::builder().set_compression(Compression::SNAPPY).build();
@@ -133,38 +134,28 @@ impl Buffer {
             return Err(failed(format_args!("expected {}, got {kind}", self.kind)));
         }
 
-        let values = &mut self.values;
-        let mut bytes = size_of::<i64>();
-        let mut binary = |value: &[u8]| {
-            bytes += size_of::<ByteArray>() + value.len();
-            ByteArray::from(value.to_vec())
-        };
-
-        self.definition.push(i16::from(!value.is_null()));
-        if matches!(self.kind, Kind::Vector(_)) {
+        if matches!(self.kind, Kind::Vector(_) | Kind::List(_)) {
             self.repetition.push(0);
         }
-        match value {
-            Scalar::Null => {}
-            Scalar::Bool(value) => values.bools.push(value),
-            Scalar::I32(value) => values.ints.push(value),
-            Scalar::I64(value) => values.longs.push(value),
-            Scalar::Timestamp(time) => values.longs.push(time.0),
-            Scalar::F32(value) => values.floats.push(value),
-            Scalar::F64(value) => values.doubles.push(value),
-            Scalar::Str(text) => values.binaries.push(binary(text.as_bytes())),
-            Scalar::Bytes(value) => values.binaries.push(binary(value)),
-            Scalar::List(_) => return Err(failed(format_args!("lists are not supported"))),
-            Scalar::Vector(vector) => {
-                // Each element has the definition level 2; all but the first have the repetition level 1.
-                self.definition.pop();
-                self.definition.resize(self.definition.len() + vector.len(), 2);
-                self.repetition.resize(self.definition.len(), 1);
-                values.floats.extend(vector.iter());
-                bytes *= vector.len();
+        Ok(match value {
+            Scalar::Vector(vector) => self.push_elements(vector.iter().map(Scalar::F32)),
+            Scalar::List(list) if !list.is_empty() => self.push_elements(list.iter()),
+            _ => {
+                self.definition.push(i16::from(!value.is_null()));
+                self.values.push(value)
             }
+        })
+    }
+
+    /// Appends the elements of a vector or a list, of which there is at least one, and whose row is begun.
+    fn push_elements<'a>(&mut self, elements: impl Iterator<Item = Scalar<'a>>) -> usize {
+        let mut bytes = 0;
+        for element in elements {
+            self.definition.push(2);
+            bytes += self.values.push(element);
         }
-        Ok(bytes)
+        self.repetition.resize(self.definition.len(), 1);
+        bytes
     }
 
     fn write(&self, column: &mut ColumnWriter<'_>) -> std::result::Result<usize, ParquetError> {
@@ -174,16 +165,41 @@ impl Buffer {
         match column {
             ColumnWriter::BoolColumnWriter(to) => to.write_batch(&values.bools, levels, None),
             ColumnWriter::Int32ColumnWriter(to) => to.write_batch(&values.ints, levels, None),
-            ColumnWriter::Int64ColumnWriter(to) => to.write_batch(&values.longs, levels, None),
+            ColumnWriter::Int64ColumnWriter(to) => to.write_batch(&values.longs, levels, repetition),
             ColumnWriter::FloatColumnWriter(to) => to.write_batch(&values.floats, levels, repetition),
             ColumnWriter::DoubleColumnWriter(to) => to.write_batch(&values.doubles, levels, None),
-            ColumnWriter::ByteArrayColumnWriter(to) => to.write_batch(&values.binaries, levels, None),
+            ColumnWriter::ByteArrayColumnWriter(to) => to.write_batch(&values.binaries, levels, repetition),
             _ => Err(ParquetError::General(format!("unexpected physical type for {}", self.kind))),
         }
     }
 }
 
-fn field(name: &str, kind: Kind) -> std::result::Result<Type, ParquetError> {
+impl Values {
+    /// Appends a value, and returns roughly how many bytes of memory it takes with its levels.
+    fn push(&mut self, value: Scalar<'_>) -> usize {
+        let mut bytes = size_of::<i64>();
+        let mut binary = |value: &[u8]| {
+            bytes += size_of::<ByteArray>() + value.len();
+            ByteArray::from(value.to_vec())
+        };
+
+        match value {
+            Scalar::Bool(value) => self.bools.push(value),
+            Scalar::I32(value) => self.ints.push(value),
+            Scalar::I64(value) => self.longs.push(value),
+            Scalar::Timestamp(time) => self.longs.push(time.0),
+            Scalar::F32(value) => self.floats.push(value),
+            Scalar::F64(value) => self.doubles.push(value),
+            Scalar::Str(text) => self.binaries.push(binary(text.as_bytes())),
+            Scalar::Bytes(value) => self.binaries.push(binary(value)),
+            // The levels alone stand for a null and for an empty list. Elements are appended one by one.
+            Scalar::Null | Scalar::Vector(_) | Scalar::List(_) => {}
+        }
+        bytes
+    }
+}
+
+fn field(name: &str, kind: Kind, repetition: Repetition) -> std::result::Result<Type, ParquetError> {
     let (physical, logical) = match kind {
         Kind::Bool => (Physical::BOOLEAN, None),
         Kind::I32 => (Physical::INT32, None),
@@ -193,20 +209,18 @@ fn field(name: &str, kind: Kind) -> std::result::Result<Type, ParquetError> {
         Kind::Str => (Physical::BYTE_ARRAY, Some(LogicalType::String)),
         Kind::Bytes => (Physical::BYTE_ARRAY, None),
         Kind::Timestamp => (Physical::INT64, Some(LogicalType::timestamp(true, TimeUnit::MILLIS))),
-        Kind::Vector(_) => return list_of_floats(name),
-        Kind::List(_) => return Err(ParquetError::NYI("lists".to_owned())),
+        Kind::Vector(_) => return list_field(name, Kind::F32),
+        Kind::List(list) => return list_field(name, list.element()),
     };
     Type::primitive_type_builder(name, physical)
-        .with_repetition(Repetition::OPTIONAL)
+        .with_repetition(repetition)
         .with_logical_type(logical)
         .build()
 }
 
 /// The standard three-level list.
-fn list_of_floats(name: &str) -> std::result::Result<Type, ParquetError> {
-    let element = Type::primitive_type_builder("element", Physical::FLOAT)
-        .with_repetition(Repetition::REQUIRED)
-        .build()?;
+fn list_field(name: &str, element: Kind) -> std::result::Result<Type, ParquetError> {
+    let element = field("element", element, Repetition::REQUIRED)?;
     let list = Type::group_type_builder("list")
         .with_repetition(Repetition::REPEATED)
         .with_fields(vec![element.into()])

@@ -1,3 +1,5 @@
+import static java.util.Map.entry;
+
 import io.embergrid.*;
 import java.io.BufferedReader;
 import java.io.IOException;
@@ -18,9 +20,10 @@ import tools.jackson.databind.json.JsonMapper;
 /** Runs the requests of {@code ../client.py} with the Java SDK. */
 record Driver(JsonNode request) {
     private static final ObjectMapper JSON = JsonMapper.builder().enable(JsonWriteFeature.ESCAPE_NON_ASCII).build();
-    private static final Map<String, Class<?>> COLUMNS = Map.of(
-            "flag", Boolean.class, "small", Integer.class, "n", Long.class, "single", Float.class, "wide", Double.class,
-            "text", String.class, "blob", byte[].class, "time", Instant.class, "vector", float[].class);
+    private static final Map<String, Class<?>> COLUMNS = Map.ofEntries(
+            entry("flag", Boolean.class), entry("small", Integer.class), entry("n", Long.class), entry("single", Float.class),
+            entry("wide", Double.class), entry("text", String.class), entry("blob", byte[].class), entry("time", Instant.class),
+            entry("vector", float[].class), entry("ids", long[].class), entry("tags", String[].class));
     private static final Map<Long, Object> OBJECTS = new ConcurrentHashMap<>();
     private static volatile String supplied;
 

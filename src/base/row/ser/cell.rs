@@ -225,14 +225,13 @@ impl Elements<'_, '_> {
 /// Appends `value` to the list of `column`.
 fn push_to_list<T: Serialize + ?Sized>(list: &mut ListBuf, column: &Column, value: &T) -> Result<(), Error> {
     let in_column = |error: Error| error.within(format_args!("the column `{}`", column.name));
-    let leaf = Leaf::of(value)
-        .map_err(|_| in_column(Error::invalid("an element of the list is null or a nested value")))?;
+    let leaf = Leaf::of(value).map_err(|_| in_column(list.rejection("it is null or a nested value")))?;
 
     let element = match &leaf {
         Leaf::Text(text) => Scalar::Str(text),
         Leaf::Integer(integer) => match i64::try_from(*integer) {
             Ok(integer) => Scalar::I64(integer),
-            Err(_) => convert::unsigned(column, *integer as u64)?,
+            Err(_) => return Err(in_column(list.rejection(format_args!("{integer} does not fit")))),
         },
         Leaf::Float(number) => Scalar::F64(*number),
         Leaf::Bool(flag) => Scalar::Bool(*flag),

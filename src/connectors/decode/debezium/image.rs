@@ -6,7 +6,7 @@
 //! the event around the row, such as `__op`.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use embergrid_base::row::{Kind, Scalar, special_float};
+use embergrid_base::row::{Kind, ListKind, Scalar, special_float};
 use embergrid_types::{Error, Result};
 
 use super::event::Event;
@@ -115,7 +115,7 @@ fn ambiguous_decimal(input: &Input) -> Error {
 }
 
 fn is_number(kind: Kind) -> bool {
-    matches!(kind, Kind::I32 | Kind::I64 | Kind::F32 | Kind::F64 | Kind::Vector(_))
+    kind.is_numeric() || matches!(kind, Kind::Vector(_) | Kind::List(ListKind::I64))
 }
 
 /// Whether a value is the placeholder for an unchanged one. Debezium fits the placeholder to the column's

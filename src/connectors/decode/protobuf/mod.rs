@@ -9,6 +9,7 @@ mod value;
 
 use std::fmt::Display;
 
+use embergrid_base::row::Kind;
 use embergrid_types::{Error, Result, nearest, shown_name};
 use prost::{Message as _, encoding::decode_varint};
 use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor, prost_types::FileDescriptorSet};
@@ -44,7 +45,9 @@ impl ProtobufReader {
         let pool = pool(descriptor_set)?;
         let descriptor = pool.get_message_by_name(name).ok_or_else(|| no_message(&pool, name))?;
         let paths = mapping.resolve(&format!("the message `{name}`"), None, |input| {
-            Path::resolve(&descriptor, &input.path)
+            let path = Path::resolve(&descriptor, &input.path)?;
+            let fills_list = mapping.kinds(input).any(|kind| matches!(kind, Kind::List(_)));
+            Some(if fills_list { path.defaulting_to_empty() } else { path })
         })?;
         Ok(ProtobufReader { descriptor, paths, unset: mapping.unset() })
     }

@@ -25,6 +25,8 @@ struct Hop {
     pick: Pick,
     /// The type of the picked value.
     kind: Kind,
+    /// Whether the field has a value if it is not set.
+    has_default: bool,
 }
 
 /// The part of a field that a hop leads to.
@@ -59,8 +61,17 @@ impl Path {
         Some(Path { hops, rest: steps.to_vec() })
     }
 
+    /// Lets a repeated field at the end of the path have the empty list as its default. The encoding omits
+    /// a field without elements, which would otherwise count as unset.
+    pub(super) fn defaulting_to_empty(mut self) -> Self {
+        if let Some(last) = self.hops.last_mut() {
+            last.has_default |= last.field.is_list();
+        }
+        self
+    }
+
     /// Reads the value at this path. `None` if a field on the way is not set. With `takes_defaults`, the last
-    /// field instead has its default, if it declares one.
+    /// field instead has its default, if it has one.
     pub(super) fn read<'a>(
         &self,
         mut message: &'a DynamicMessage,
@@ -98,7 +109,8 @@ impl Hop {
             (Some(Step::Element(number)), kind) => (Pick::Index(number - 1), kind),
             (Some(Step::Member(_)), _) => return None,
         };
-        Some(Hop { field, pick, kind })
+        let has_default = field.field_descriptor_proto().default_value.is_some();
+        Some(Hop { field, pick, kind, has_default })
     }
 
     /// The value that this hop leads to. A default is owned, and any other value is borrowed from the
@@ -108,11 +120,9 @@ impl Hop {
         // never does, because the encoding omits its zero.
         let field = &self.field;
         let can_be_unset = field.supports_presence() || field.is_list() || field.is_map();
-        if can_be_unset && !message.has_field(field) {
-            let has_default = takes_default && field.field_descriptor_proto().default_value.is_some();
-            if !has_default {
-                return None;
-            }
+        let is_unset = can_be_unset && !message.has_field(field);
+        if is_unset && !(takes_default && self.has_default) {
+            return None;
         }
 
         match (&self.pick, message.get_field(field)) {

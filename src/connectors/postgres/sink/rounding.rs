@@ -31,6 +31,7 @@ pub(super) fn warning(table: &str, layout: &Layout, declared: &[(String, String)
 /// `None` if no precision is lost. A type that only has a narrower range or length loses none, since the
 /// server rejects a value that exceeds it.
 fn loss(kind: Kind, declared: &str) -> Option<&'static str> {
+    let kind = if let Kind::List(list) = kind { list.element() } else { kind };
     let name = declared.split(['(', ' ', '[']).next()?;
     // The digits after the point are the last modifier: `numeric(10,2)`, `timestamp(0)`.
     let scale =
@@ -57,6 +58,8 @@ fn loss(kind: Kind, declared: &str) -> Option<&'static str> {
 
 #[cfg(test)]
 mod tests {
+    use embergrid_base::row::ListKind;
+
     use super::*;
 
     #[test]
@@ -67,6 +70,7 @@ mod tests {
             (Kind::I64, "numeric(20,0)", "numeric(5,-2)"),
             (Kind::I64, "integer", "double precision"),
             (Kind::Vector(2), "real[]", "numeric(4,1)[]"),
+            (Kind::List(ListKind::I64), "integer[]", "double precision[]"),
             (Kind::Timestamp, "timestamp(3) with time zone", "timestamp(0) without time zone"),
         ] {
             assert_eq!([loss(kind, exact), loss(kind, rounding)], [None, Some("rounds")], "{rounding}");

@@ -3,6 +3,7 @@
 export const isFloat = (type) => type === "f32" || type === "f64";
 export const isInteger = (type) => type === "i32" || type === "i64";
 export const isNumeric = (type) => isFloat(type) || isInteger(type);
+export const isArray = (type) => type.startsWith("vector") || type.startsWith("list");
 
 /** Describes a map resource together with its bindings. Columns are objects of `name` and `type`. */
 export function describe(map, allBindings) {
@@ -41,7 +42,7 @@ export function describe(map, allBindings) {
 function notable(columns, rolling) {
   const inputs = new Set(rolling?.features.flatMap((feature) => feature.of));
   const rank = ({ name, type }) => (isFloat(type) ? 0 : 2) + (inputs.has(name) ? 0 : 1);
-  return columns.filter(({ type }) => type !== "bytes" && !type.startsWith("vector")).toSorted((a, b) => rank(a) - rank(b));
+  return columns.filter(({ type }) => type !== "bytes" && !isArray(type)).toSorted((a, b) => rank(a) - rank(b));
 }
 
 /** The map of this name among the definitions; undefined if there is none that the user may see. */

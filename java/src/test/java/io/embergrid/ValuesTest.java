@@ -51,6 +51,8 @@ class ValuesTest {
               { name = "seen_at", type = "timestamp", nullable = true },
               { name = "blob", type = "bytes", nullable = true },
               { name = "vector", type = "vector<f32,3>", nullable = true },
+              { name = "ids", type = "list<i64>", nullable = true },
+              { name = "tags", type = "list<str>", nullable = true },
             ]""";
 
     record Scalars(Boolean flag, Integer small, Long large, Float single, Double wide, String text, @JsonProperty("seen_at") Instant seenAt) {}
@@ -112,6 +114,30 @@ class ValuesTest {
         assertArrayEquals(vector, row.get("vector", float[].class));
         assertEquals(Instant.parse("2026-01-31T12:00:00.123Z"), row.get("seen_at", Instant.class));
         assertNull(row.get("text", String.class));
+    }
+
+    @Test
+    void listsAreCollectionsOrArrays() {
+        record Seen(List<Long> ids, List<String> tags) {}
+        GridMap map = map(COLUMNS);
+        for (Seen seen : List.of(new Seen(null, List.of()), new Seen(List.of(7L, Long.MAX_VALUE), List.of("", "a,\"b")))) {
+            map.put(ONE, seen);
+            assertEquals(seen, map.get(ONE).orElseThrow().as(Seen.class));
+            assertEquals(List.of(seen), GRID.sqlAsync("SELECT ids, tags FROM " + map.name(), Seen.class).join());
+        }
+
+        long[] ids = {(1L << 24) + 1, Long.MIN_VALUE + 1};
+        map.put(ONE, Map.of("ids", ids, "tags", new String[] {"a"}));
+        Row row = map.get(ONE).orElseThrow();
+        assertArrayEquals(ids, row.get("ids", long[].class));
+        assertArrayEquals(new String[] {"a"}, row.get("tags", String[].class));
+        for (Class<?> lossy : List.of(int[].class, float[].class, double[].class)) {
+            Wait.forError(ErrorClass.INVALID, () -> row.get("ids", lossy));
+        }
+        for (Object rejected : List.of(new Long[] {1L, null}, List.of(1, 2.5))) {
+            String message = Wait.forError(ErrorClass.INVALID, () -> map.put(ONE, Map.of("ids", rejected))).getMessage();
+            assertTrue(message.contains("`ids`: element 2"), message);
+        }
     }
 
     @Test

@@ -7,7 +7,7 @@ import { parse, parseInteger, stringify } from "../../json.js";
 import { usePoll } from "../../poll.js";
 import { cli } from "../../quote.js";
 import { setParams } from "../../route.js";
-import { isFloat, isInteger } from "../../schema.js";
+import { isArray, isFloat, isInteger } from "../../schema.js";
 import { html } from "../../ui/html.js";
 import { Card, Command, Loaded, Notice, Warnings } from "../../ui/layout.js";
 import { resultColumns, Table, valueColumn } from "../../ui/table.js";
@@ -83,11 +83,13 @@ function typed({ name, type }, text) {
   }
   try {
     if (isInteger(type)) return parseInteger(text);
-    return type === "bool" || type.startsWith("vector") ? parse(text) : text;
+    return type === "bool" || isArray(type) ? parse(text) : text;
   } catch {
-    throw reject(isInteger(type) ? "an integer" : type === "bool" ? "true or false" : "an array of numbers");
+    throw reject(isInteger(type) ? "an integer" : type === "bool" ? "true or false" : arrayExample(type));
   }
 }
+
+const arrayExample = (type) => (type === "list<str>" ? 'an array such as ["a", "b"]' : "an array of numbers");
 
 function Comparison({ map, stored, result, command }) {
   const values = ({ row }) => row;
