@@ -51,6 +51,7 @@ features = [
   { name = "largest", agg = "max", of = "amount", over = "6h" },
   { name = "cards", agg = "distinct", of = "card", over = "1h" },
   { name = "usual", agg = "mean", of = "amount", events = 10, over = "1d" },
+  { name = "customers", agg = "sequence", of = "card", n = 5, over = "1h" },
   { name = "trend", agg = "slope", of = "amount", over = "6h" },
 ]
 [[context.windows]]
@@ -139,7 +140,7 @@ async fn nothing_differs_after_a_day_with_late_events_backdated_labels_and_a_kil
             Check::Rows | Check::Context => assert!(feature.compared > DAY as u64 * 8 / 10, "{feature:?}"),
         }
     }
-    assert_eq!(report.features.len(), 2 * 16);
+    assert_eq!(report.features.len(), 2 * 17);
 
     // Payments that arrive during the job are no differences either.
     let pay_on = async {

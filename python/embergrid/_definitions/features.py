@@ -169,13 +169,16 @@ class Quantile(Feature):
 
 
 class Sequence(Feature):
-    """The values of the newest `n` events in the window as one vector, oldest first. A null is NaN. See `Feature`.
+    """The values of the newest `n` events in the window, oldest first. See `Feature`.
+
+    The sequence of one integer or string is a list of the exact values, without the nulls. Any other is a vector of
+    floats, in which a null is NaN.
 
     Attributes:
-        of: One expression, or several. The vector has `n * len(of)` elements, event by event.
+        of: One expression, or several. A vector has `n * len(of)` elements, event by event.
         n: The number of events, at most `Rolling.keep`.
-        pad: The value that pads the start of the vector if the window has fewer than `n` events. Without it, the
-            feature is then null.
+        pad: The value that pads the start if the window has fewer than `n` events, and that replaces the nulls of a
+            list. Without it, a list is then shorter, and a vector is null.
     """
 
     _TAG = "sequence"
@@ -183,4 +186,4 @@ class Sequence(Feature):
     _: KW_ONLY
     of: str | abc.Sequence[str]
     n: int
-    pad: float | None = None
+    pad: float | str | None = None

@@ -6,7 +6,7 @@
 
 use embergrid_base::row::{
     Column, Kind, MAX_VECTOR, Schema, duration,
-    rolling_file::{Aggregate, Arguments, Feature, Finite, MAX_DAYS, MAX_FEATURES},
+    rolling_file::{Aggregate, Arguments, Feature, Finite, MAX_DAYS, MAX_FEATURES, Pad},
     schema_file::check_column,
 };
 use embergrid_types::{Error, Result, check_expression_length};
@@ -35,11 +35,10 @@ pub struct FeatureSpec {
     /// For `sequence`: the number of events, up to `keep`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub n: Option<i64>,
-    /// For `sequence`: the value that fills the start if there are fewer than `n` events. Without `pad`, the
-    /// whole sequence is null in that case.
+    /// For `sequence`: the value that fills the start if there are fewer than `n` events. Without `pad`, a
+    /// list is shorter in that case, and a vector is null.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<f64>")]
-    pub pad: Option<Finite>,
+    pub pad: Option<PadSpec>,
     /// For `quantile`: the quantile from 0 to 1, such as 0.5 for the median.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<f64>")]
@@ -68,6 +67,32 @@ pub enum Expressions {
     One(String),
     /// The values of each event of a sequence, in the order of its elements.
     Several(Vec<String>),
+}
+
+/// The value that fills up a sequence.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(untagged, expecting = "`pad` is a finite number, or a string for a sequence of strings")]
+pub enum PadSpec {
+    /// For a vector, or a list of integers.
+    Number(#[schemars(with = "f64")] Finite),
+    /// For a list of strings.
+    Text(String),
+}
+
+impl PadSpec {
+    fn of(pad: &Pad) -> PadSpec {
+        match pad {
+            Pad::Number(number) => PadSpec::Number(*number),
+            Pad::Text(text) => PadSpec::Text(text.clone()),
+        }
+    }
+
+    fn to_pad(&self) -> Pad {
+        match self {
+            PadSpec::Number(number) => Pad::Number(*number),
+            PadSpec::Text(text) => Pad::Text(text.clone()),
+        }
+    }
 }
 
 /// The windows of a feature.
@@ -101,10 +126,10 @@ impl FeatureSpec {
             Arguments::None => spec.against = feature.of.get(1).cloned(),
             Arguments::HalfLife(ms) => spec.half_life = Some(duration::format(ms)),
             Arguments::Quantile(q) => spec.q = Some(q),
-            Arguments::Sequence { n, pad } => {
+            Arguments::Sequence { n, ref pad } => {
                 spec.of = Some(Expressions::Several(feature.of.clone()));
                 spec.n = Some(n.into());
-                spec.pad = pad;
+                spec.pad = pad.as_ref().map(PadSpec::of);
             }
         }
         spec
@@ -137,6 +162,9 @@ impl FeatureSpec {
         for expression in self.against.iter().chain(&self.condition) {
             check_expression_length(expression)?;
         }
+        if let Some(PadSpec::Text(pad)) = &self.pad {
+            check_expression_length(pad)?;
+        }
         let arguments = self.arguments(of.len(), keep)?;
         let windows = self.windows()?;
         let events = self.events(keep)?;
@@ -164,7 +192,7 @@ impl FeatureSpec {
             features.push(Feature {
                 name,
                 aggregate: self.agg,
-                arguments,
+                arguments: arguments.clone(),
                 of: of.iter().chain(&self.against).cloned().collect(),
                 condition: self.condition.clone(),
                 window_ms,
@@ -236,9 +264,10 @@ impl FeatureSpec {
         }
 
         match self.agg {
-            Sequence => {
-                Ok(Arguments::Sequence { n: check_n(self.n, values, keep)?, pad: check_pad(self.pad)? })
-            }
+            Sequence => Ok(Arguments::Sequence {
+                n: check_n(self.n, values, keep)?,
+                pad: self.pad.as_ref().map(PadSpec::to_pad),
+            }),
             Quantile => check_q(self.q).map(Arguments::Quantile),
             _ => self.half_life.as_deref().map_or(Ok(Arguments::None), check_half_life),
         }
@@ -269,16 +298,6 @@ fn check_n(n: Option<i64>, values: usize, keep: u32) -> Result<u32> {
             "the sequence has {elements} elements, more than the limit of {MAX_VECTOR} for a vector"
         ))
         .hint("lower `n`, or list fewer values under `of`")),
-    }
-}
-
-fn check_pad(pad: Option<Finite>) -> Result<Option<Finite>> {
-    match pad.map(f64::from) {
-        Some(number) if (number as f32).is_infinite() => {
-            Err(Error::invalid(format!("`pad` is {number:e}, beyond the range of a vector's elements"))
-                .hint("the elements are f32"))
-        }
-        _ => Ok(pad),
     }
 }
 

@@ -65,6 +65,11 @@ impl Kind {
         !matches!(self, Kind::Str | Kind::Bytes | Kind::Vector(_) | Kind::List(_))
     }
 
+    /// Whether a value is a text, bytes or a list of texts, which may be personal data.
+    pub fn holds_text(self) -> bool {
+        matches!(self, Kind::Str | Kind::Bytes | Kind::List(ListKind::Str))
+    }
+
     /// Whether it is a number: something a range can bound and a model can take without an expression.
     pub fn is_numeric(self) -> bool {
         matches!(self, Kind::I32 | Kind::I64 | Kind::F32 | Kind::F64)

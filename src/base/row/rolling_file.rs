@@ -120,12 +120,13 @@ pub enum Aggregate {
     Unseen,
     /// The quantile `q`, computed over the newest `keep` events.
     Quantile,
-    /// The values of the newest `n` events as a vector, oldest first.
+    /// The values of the newest `n` events, oldest first: a list for one integer or string, and otherwise a
+    /// vector.
     Sequence,
 }
 
 /// The arguments of an [`Aggregate`], besides its values.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Arguments {
     /// It has none.
     None,
@@ -137,10 +138,29 @@ pub enum Arguments {
     Sequence {
         /// The number of its events.
         n: u32,
-        /// The value for each element of the events that the window lacks. Without it, such a sequence is
-        /// null.
-        pad: Option<Finite>,
+        /// The value for each element of the events that the window lacks. Without it, a list is shorter
+        /// then, and a vector is null.
+        pad: Option<Pad>,
     },
+}
+
+/// The value that fills up a sequence.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Pad {
+    /// For a vector, or a list of integers.
+    Number(Finite),
+    /// For a list of texts.
+    Text(String),
+}
+
+impl Pad {
+    /// Its number; none for a text.
+    pub fn number(&self) -> Option<f64> {
+        match self {
+            Pad::Number(number) => Some((*number).into()),
+            Pad::Text(_) => None,
+        }
+    }
 }
 
 /// A number that is neither NaN nor infinite.

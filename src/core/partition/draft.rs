@@ -84,11 +84,13 @@ impl Draft {
     }
 }
 
-/// An upper bound of the bytes that these values add to a row. Only texts and byte strings make it longer.
+/// An upper bound of the bytes that these values add to a row. Only texts, byte strings and lists make it
+/// longer.
 pub(crate) fn text_bytes(values: &[(usize, Scalar<'_>)]) -> usize {
     let bytes = values.iter().map(|(_, value)| match value {
         Scalar::Str(text) => text.len(),
         Scalar::Bytes(bytes) => bytes.len(),
+        Scalar::List(list) => list.as_bytes().len(),
         _ => 0,
     });
     bytes.sum()

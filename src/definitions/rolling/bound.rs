@@ -6,7 +6,6 @@
 //! state for one aggregated value, and mirrors the formats of the modules that pack them. The *lateness* is
 //! how far an event may be behind its entity's newest one and still get features.
 
-use embergrid_base::row::Kind;
 use embergrid_types::{Error, Result};
 
 use super::{
@@ -43,7 +42,7 @@ impl Plan {
         ))
         .hint(
             "use a smaller `keep`, a shorter `lateness`, or fewer features; the largest are `distinct`, \
-             `unseen`, wide sequences, and `first` and `last` of strings",
+             `unseen`, wide sequences, and `first`, `last` and `sequence` of strings",
         ))
     }
 
@@ -68,8 +67,7 @@ fn max_bytes(series: &Series, plan: &SeriesPlan, lateness_ms: i64, entities: usi
     let timeline = Timeline::new(series, &[], 0, lateness_ms);
     let reach_ms = series.reach_ms(lateness_ms);
     let time_bytes = timeline.time_bytes();
-    let value_bytes =
-        if matches!(feature.kind, Kind::Str | Kind::Bytes) { MAX_SAMPLE_BYTES } else { size_of::<f64>() };
+    let value_bytes = if feature.kind.holds_text() { MAX_SAMPLE_BYTES } else { size_of::<f64>() };
     // A traced sample also holds its provenance: a tag for each entity, by which an erasure finds it. The
     // lengths of the provenance and of such a sample may take two bytes each. One of those four bytes is
     // counted below, which leaves 3.

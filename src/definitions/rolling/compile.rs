@@ -23,6 +23,7 @@ use super::{
     layout::{SampleKind, Series, SeriesKind},
     plan::{FeaturePlan, SeriesPlan},
     provenance::{provenance_of, was_added_traced},
+    sequence,
     timeline::EXACT_RECENT_EVENTS,
 };
 use crate::expr::{Expr, Predicate, Scope};
@@ -88,13 +89,22 @@ fn column_kind(feature: &Feature, values: &[Expr]) -> Result<Kind> {
     }
 
     let kinds =
-        values.iter().map(|value| aggregate_kind(feature.aggregate, value)).collect::<Result<Vec<_>>>()?;
-    Ok(match feature.arguments {
+        || values.iter().map(|value| aggregate_kind(feature.aggregate, value)).collect::<Result<Vec<_>>>();
+    match &feature.arguments {
         // A feature without a value counts events.
-        Arguments::None => kinds.first().copied().unwrap_or(Kind::I64),
-        Arguments::HalfLife(_) | Arguments::Quantile(_) => Kind::F64,
-        Arguments::Sequence { n, .. } => Kind::Vector(n * values.len() as u32),
-    })
+        Arguments::None => Ok(kinds()?.first().copied().unwrap_or(Kind::I64)),
+        Arguments::HalfLife(_) | Arguments::Quantile(_) => kinds().map(|_| Kind::F64),
+        Arguments::Sequence { n, pad } => {
+            let kind = match sequence::list_kind(values) {
+                Some(list) => Kind::List(list),
+                None => Kind::Vector(n * kinds()?.len() as u32),
+            };
+            if let Some(pad) = pad {
+                sequence::check_pad(pad, kind)?;
+            }
+            Ok(kind)
+        }
+    }
 }
 
 /// The type of an aggregate of one value, or an error if the aggregate does not take such values.
@@ -112,7 +122,7 @@ fn aggregate_kind(aggregate: Aggregate, value: &Expr) -> Result<Kind> {
         (_, Kind::Bool | Kind::I64 | Kind::F64) => Ok(Kind::F64),
         _ => {
             Err(misfit()
-                .hint("it takes numbers; count, distinct, first, last and unseen take other values too"))
+                .hint("it takes numbers; count, distinct, first, last and unseen take other values too, and a sequence of one value takes a string"))
         }
     }
 }
@@ -129,9 +139,9 @@ fn series_kind(feature: &Feature) -> SeriesKind {
         return SeriesKind::Recent { n, sample };
     }
 
-    match (feature.aggregate, feature.arguments) {
-        (_, Arguments::HalfLife(half_life_ms)) => SeriesKind::Decayed { half_life_ms },
-        (_, Arguments::Sequence { n, .. }) => SeriesKind::Recent { n, sample: SampleKind::Elements },
+    match (feature.aggregate, &feature.arguments) {
+        (_, &Arguments::HalfLife(half_life_ms)) => SeriesKind::Decayed { half_life_ms },
+        (_, &Arguments::Sequence { n, .. }) => SeriesKind::Recent { n, sample: SampleKind::Elements },
         (Aggregate::Count, _) if feature.of.is_empty() => SeriesKind::Times,
         (Aggregate::Distinct | Aggregate::Unseen, _) => SeriesKind::Set,
         (Aggregate::First, _) => SeriesKind::First,
@@ -221,8 +231,13 @@ impl Plan {
             series.sorts_ties_as = match series.kind {
                 SeriesKind::Recent { sample: SampleKind::Number | SampleKind::Point, .. } => Some(Kind::F64),
                 SeriesKind::Recent { sample: SampleKind::Hash, .. } => Some(Kind::Bytes),
-                SeriesKind::First | SeriesKind::Last | SeriesKind::Recent { .. } => {
+                SeriesKind::Recent { sample: SampleKind::Elements, .. } => {
                     plan.features.first().map(|feature| feature.kind)
+                }
+                SeriesKind::First
+                | SeriesKind::Last
+                | SeriesKind::Recent { sample: SampleKind::Value, .. } => {
+                    plan.of.first().and_then(Expr::kind)
                 }
                 _ => None,
             };
@@ -235,7 +250,7 @@ impl Plan {
         let mut layout = Vec::new();
         let mut series = Vec::new();
         for mut group in group(schema, rolling)? {
-            let kind = series_kind(group[0].feature);
+            let mut kind = series_kind(group[0].feature);
             let since = group[0].since;
             let is_traced = was_added_traced(group[0].feature, schema, since);
 
@@ -257,6 +272,14 @@ impl Plan {
                 None => (Vec::new(), None),
             };
 
+            // A sequence that is a list keeps each value as it is. `series_kind` cannot know that: it also
+            // places retired features, whose values have no type any more.
+            if let SeriesKind::Recent { sample: sample @ SampleKind::Elements, .. } = &mut kind
+                && sequence::list_kind(&of).is_some()
+            {
+                *sample = SampleKind::Value;
+            }
+
             layout.push(Series {
                 kind,
                 windows_ms,
@@ -274,7 +297,7 @@ impl Plan {
                     provenance: provenance_of(schema, column),
                     kind: schema.columns()[column].kind,
                     aggregate: (!feature.of.is_empty()).then_some(feature.aggregate),
-                    arguments: feature.arguments,
+                    arguments: feature.arguments.clone(),
                     window_ms: feature.window_ms,
                 });
             }

@@ -23,7 +23,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::timeline::{push_section, take_section};
 
-/// The longest value of `first` and `last`, in bytes.
+/// The longest value of `first`, `last` and `sequence`, in bytes.
 pub(super) const MAX_SAMPLE_BYTES: usize = 254;
 
 /// The first byte of a sample whose length follows as a LEB128 number.
@@ -136,7 +136,7 @@ impl<'a> Event<'a> {
 #[cold]
 pub(super) fn too_long(of: &str, bytes: usize) -> Error {
     Error::invalid(format!("in `{of}` a value has {bytes} bytes"))
-        .hint(format!("`first` and `last` keep values of up to {MAX_SAMPLE_BYTES} bytes"))
+        .hint(format!("`first`, `last` and `sequence` keep values of up to {MAX_SAMPLE_BYTES} bytes"))
 }
 
 /// Appends the sample of the next series. `None` makes that series skip the event.

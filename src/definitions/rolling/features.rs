@@ -6,7 +6,7 @@
 
 use std::borrow::Cow;
 
-use embergrid_base::row::{Scalar, VectorRef};
+use embergrid_base::row::{ListBuf, Scalar, VectorRef};
 use smallvec::SmallVec;
 
 /// Columns of a row, by index, and their values. Most values borrow from the window state. That of a
@@ -22,6 +22,7 @@ pub struct Features<'a> {
 pub(super) enum Assembled {
     /// Little-endian `f32`.
     Vector(Vec<u8>),
+    List(ListBuf),
     /// The provenance of a sequence: the hashes of the entities that its values came from.
     Bytes(Vec<u8>),
 }
@@ -30,6 +31,7 @@ impl Assembled {
     fn scalar(&self) -> Scalar<'_> {
         match self {
             Assembled::Vector(elements) => Scalar::Vector(VectorRef::from_le_bytes(elements)),
+            Assembled::List(list) => list.scalar(),
             Assembled::Bytes(bytes) => Scalar::Bytes(bytes),
         }
     }

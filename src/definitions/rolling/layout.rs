@@ -77,7 +77,7 @@ pub(super) enum SampleKind {
     Hash,
     /// A value, or null.
     Value,
-    /// The elements that the event adds to a sequence.
+    /// The elements that the event adds to a sequence that is a vector.
     Elements,
 }
 

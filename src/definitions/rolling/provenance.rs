@@ -132,8 +132,7 @@ pub(crate) fn is_copy(feature: &Feature) -> bool {
 /// traced: nearly every map has the `last` time or place, whose provenance would be several times as long as
 /// the value.
 pub(crate) fn copies_text(feature: &Feature, schema: &Schema) -> bool {
-    is_copy(feature)
-        && schema.named(&feature.name).is_some_and(|column| matches!(column.kind, Kind::Str | Kind::Bytes))
+    is_copy(feature) && schema.named(&feature.name).is_some_and(|column| column.kind.holds_text())
 }
 
 /// Whether the series of a feature that was added in the schema `since` is traced. The format of a series
@@ -144,7 +143,7 @@ pub(crate) fn copies_text(feature: &Feature, schema: &Schema) -> bool {
 pub(super) fn was_added_traced(feature: &Feature, schema: &Schema, since: SchemaId) -> bool {
     let history = schema.history();
     let column = history.named_at(&feature.name, since);
-    let is_text = column.is_some_and(|column| matches!(column.kind, Kind::Str | Kind::Bytes));
+    let is_text = column.is_some_and(|column| column.kind.holds_text());
     is_copy(feature) && (is_text || history.named_at(&provenance_column(feature).name, since).is_some())
 }
 

@@ -82,7 +82,7 @@ pub(super) fn sample(
         }
         (SampleKind::Elements, Some(_)) => {
             for expr in &series.of {
-                sample.extend(expr.with_scalar(row, sequence::element)?);
+                sample.extend(sequence::element(expr, row)?);
             }
         }
     }
@@ -98,11 +98,11 @@ fn push_nullable(value: Option<&[u8]>, sample: &mut Vec<u8>) {
 }
 
 /// The sample of a hash or a copied value without its flag; `None` for a null. An erased sample stays empty.
-fn unless_null<'a>(event: &Sample<'a>) -> Option<&'a [u8]> {
-    match event.value {
+pub(super) fn unless_null(sample: &[u8]) -> Option<&[u8]> {
+    match sample {
         [.., NULL] => None,
         [value @ .., _] => Some(value),
-        [] => Some(event.value),
+        [] => Some(sample),
     }
 }
 
@@ -177,7 +177,7 @@ pub(super) fn read<'a>(
     for feature in &series.features {
         let window = Window { after: until - feature.window_ms, until };
         let Some(events) = newest(timeline, window, n) else { continue };
-        let mut values = events.iter().filter_map(unless_null);
+        let mut values = events.iter().filter_map(|event| unless_null(event.value));
 
         match (kind, feature.aggregate) {
             (SampleKind::Number, _) => out.push(feature.column, of_numbers(feature, &events, until)),
@@ -193,8 +193,10 @@ pub(super) fn read<'a>(
             (SampleKind::Value, Some(Aggregate::First)) => {
                 feature.push_copy(values.next_back(), is_traced, out);
             }
-            (SampleKind::Value, _) => feature.push_copy(values.next(), is_traced, out),
-            (SampleKind::Elements, _) => sequence::read(feature, n, &events, is_traced, out),
+            (SampleKind::Value, Some(Aggregate::Last)) => feature.push_copy(values.next(), is_traced, out),
+            (SampleKind::Value | SampleKind::Elements, _) => {
+                sequence::read(feature, n, &events, is_traced, out)
+            }
         }
     }
 }

@@ -25,7 +25,7 @@
 //!
 //! Numbered rules are those of `src/docs/internals/protocol.md`.
 
-use embergrid_base::row::{Editor, Kind, RowRef, keep_missing};
+use embergrid_base::row::{Editor, RowRef, keep_missing};
 use embergrid_definitions::enrich::Section;
 use embergrid_types::{JoinId, Result};
 
@@ -91,7 +91,7 @@ impl Refresh {
 
         // The inputs of a retired column are unknown, so any change may outdate it.
         let schema = write.after.schema().columns();
-        let is_text = |column: usize| matches!(schema[column].kind, Kind::Str | Kind::Bytes);
+        let is_text = |column: usize| schema[column].kind.holds_text();
         for &column in &serving.retired {
             if !schema[column].is_derived || write.before.is_null(column) {
                 continue;

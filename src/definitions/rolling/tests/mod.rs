@@ -1,5 +1,6 @@
 //! Window states against a plain list of all events.
 
+mod lists;
 mod recent;
 mod sensors;
 mod slope;

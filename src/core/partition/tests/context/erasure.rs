@@ -222,14 +222,14 @@ fn a_sequence_of_another_entity_is_missing_while_it_has_an_erased_event() {
     for (row, amount) in [("b1", 9), ("a2", 7), ("c3", 8)] {
         map.pay(row, &[("amount", Scalar::I64(amount))]);
     }
-    assert_eq!(["a2", "c3"].map(|row| sales(&map, row)), ["Vector([0.0, 9.0])", "Vector([7.0, 9.0])"]);
+    assert_eq!(["a2", "c3"].map(|row| sales(&map, row)), ["List([0, 9])", "List([7, 9])"]);
 
     let mut map = map.erase("card", "b");
     map.pay("d4", &[("amount", Scalar::I64(10))]);
     map.pay("d5", &[("amount", Scalar::I64(11))]);
     map.pay("d6", &[]);
     assert_eq!(["a2", "c3", "d4", "d5"].map(|row| sales(&map, row)), ["Null?"; 4]);
-    assert_eq!(sales(&map, "d6"), "Vector([10.0, 11.0])");
+    assert_eq!(sales(&map, "d6"), "List([10, 11])");
 }
 
 #[test]
