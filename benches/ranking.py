@@ -3,6 +3,7 @@
     python benches/ranking.py BINARY [--parts PART ..] [--rounds N] [--requests N]
 
     rank      the best 10 of 500 candidates, by 200 trees over 32 features, on one node and on three
+    windows   the same ranking with three live windows of each candidate, against three stored columns
     vectors   the nearest 10 of 10,000 vectors of 384
     keys      a statement of 500 keys, and a point read by an index, against gets
     join      DuckDB joins 5 million payments with a small map; it runs only if it is named
@@ -25,7 +26,7 @@ import lightgbm
 import numpy as np
 import pandas as pd
 import pyarrow as pa
-from embergrid import Column, Key
+from embergrid import Column, Count, Key, Mean, Rolling
 from nodes import Cluster, executable, positive
 from redis_features import RedisFeatures
 from threadpoolctl import threadpool_limits
@@ -34,6 +35,8 @@ KEY = Key("id", "i64")
 TOP, CANDIDATES = 10, 500
 ITEMS, USERS, TREES = 20_000, 1_000, 200
 ITEM_FEATURES, USER_FEATURES = [f"f{at}" for at in range(24)], [f"g{at}" for at in range(8)]
+WINDOW_FEATURES = ["views_1h", "views_1d", "dwell_1d"]
+CLICKS = 400_000
 VECTORS, DIMENSIONS = 10_000, 384
 CARDS, ROWS_A_CARD = 5_000, 20
 JOINED_PAYMENTS = 5_000_000
@@ -84,8 +87,8 @@ def smallest(values):
     return top[np.argsort(values[top])]
 
 
-def train_ranker(random):
-    features = ITEM_FEATURES + [f"user_{name}" for name in USER_FEATURES]
+def train_ranker(random, item_features=ITEM_FEATURES):
+    features = item_features + [f"user_{name}" for name in USER_FEATURES]
     rows = random.normal(size=(20_000, len(features))).astype("f4")
     target = rows @ random.normal(size=len(features)) + (rows[:, :8] * rows[:, -8:]).sum(axis=1)
     frame = pd.DataFrame(rows, columns=features)
@@ -122,6 +125,44 @@ def rank(options, random):
                 "Redis, packed, and LightGBM": in_client(redis.read_packed),
             }
             compare(f"{TOP} of {CANDIDATES} candidates on {nodes} of each system's servers", sides, requests, options.rounds)
+
+
+def load_clicks(grid, random):
+    """Clicks of the last 20 minutes, so that none leaves a window while the benchmark runs."""
+    features = [Count("views", over=["1h", "1d"]), Mean("dwell_1d", of="dwell", over="1d")]
+    columns = [Column("item", "i64"), Column("time", "timestamp"), Column("dwell", "f64")]
+    clicks = grid.create_map("clicks", key=KEY, columns=columns, rolling=Rolling("item", time="time", features=features))
+    now = pd.Timestamp.now("UTC")
+    times = pd.date_range(now - pd.Timedelta("20min"), now, periods=CLICKS).floor("ms")
+    frame = pd.DataFrame({"item": random.integers(ITEMS, size=CLICKS), "time": times, "dwell": random.normal(size=CLICKS)})
+    clicks.put_all(frame.rename_axis("id"))
+
+
+def windows(options, random):
+    booster, sample = train_ranker(random, ITEM_FEATURES + WINDOW_FEATURES)
+    items = random.normal(size=(ITEMS, len(ITEM_FEATURES))).astype("f4")
+    users = random.normal(size=(USERS, len(USER_FEATURES))).astype("f4")
+    requests = [(int(random.integers(USERS)), random.choice(ITEMS, CANDIDATES, replace=False).tolist()) for _ in range(options.requests)]
+    joined = "items JOIN windows('clicks.item')"
+
+    def ranking(grid, rows):
+        statement = f"SELECT id, predict('ranker', 'prediction') AS s FROM {rows} WHERE id IN (:ids) ORDER BY s DESC LIMIT {TOP}"
+        return lambda request: ids(grid.sql(statement, ids=request[1], lookups={"user": ("users", request[0])}))
+
+    for nodes in 1, 3:
+        with contextlib.ExitStack() as stack:
+            grid = connect(options.binary, nodes, stack)
+            load_singles(grid, "items", ITEM_FEATURES, items)
+            load_singles(grid, "users", USER_FEATURES, users)
+            load_clicks(grid, random)
+            grid.deploy("ranker", booster, sample=sample)
+
+            # The other side stores the present values of the windows, so that both run the same model on the same inputs.
+            columns = [Column(name, "f32") for name in ITEM_FEATURES] + [Column(name, "f64", nullable=True) for name in WINDOW_FEATURES]
+            grid.create_map("copies", key=KEY, columns=columns).put_all(grid.sql(f"SELECT * FROM {joined}").to_pandas())
+
+            sides = {"three live windows": ranking(grid, joined), "three stored columns": ranking(grid, "copies")}
+            compare(f"{TOP} of {CANDIDATES} candidates on {nodes} of our nodes", sides, requests, options.rounds)
 
 
 def vectors(options, random):
@@ -204,7 +245,7 @@ def join(options, random):
             print(f"  {name:<48}{rows_moved(side, 990.0):10,} rows moved, with the cards")
 
 
-PARTS = {part.__name__: part for part in (rank, vectors, keys, join)}
+PARTS = {part.__name__: part for part in (rank, windows, vectors, keys, join)}
 
 
 def main():
@@ -212,7 +253,7 @@ def main():
     signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary", type=executable)
-    parser.add_argument("--parts", nargs="+", choices=PARTS, default=["rank", "vectors", "keys"])
+    parser.add_argument("--parts", nargs="+", choices=PARTS, default=["rank", "windows", "vectors", "keys"])
     parser.add_argument("--rounds", type=positive, default=5)
     parser.add_argument("--requests", type=positive, default=50, help="different requests in a round")
     options = parser.parse_args()

@@ -356,6 +356,7 @@ class Grid(Administration):
                 gives the values of `IN (:name)`, or a vector. A numpy array of `float32` is always a vector.
             lookups: Rows whose columns become parameters. With `{"user": ("users", 17)}`, each column of row 17 in
                 `users` becomes a parameter `user_COLUMN`. Write a key with an affinity as a pair `(key, affinity)`.
+                `{"user": ("clicks.user", "ann")}` gives the present window features of that entity instead.
             timezone: The time zone for naive times among the parameters. A `date` is passed as a string.
             values: More parameters.
 

@@ -10,7 +10,7 @@ import pytest
 from sklearn.linear_model import LogisticRegression
 
 import embergrid
-from embergrid import Column, Key, UserSpec
+from embergrid import Column, Count, Key, Rolling, UserSpec
 
 KEY = Key("id", "i64")
 FEATURES = ["price", "rating", "user_budget", "hour"]
@@ -91,6 +91,19 @@ def test_a_lookup_reads_the_current_row_also_by_affinity(grid, name):
     for malformed in name, (name,), (name, 1.5), (7, name):
         with pytest.raises(embergrid.InvalidError, match="lookup `it`"):
             grid.sql("SELECT 1", lookups={"it": malformed})
+
+
+def test_a_statement_joins_windows_and_looks_them_up(grid, name):
+    columns = [Column("item", "i64"), Column("time", "timestamp")]
+    rolling = Rolling("item", time="time", features=[Count("views", over="1h")])
+    clicks = grid.create_map(name, key=KEY, columns=columns, rolling=rolling)
+    clicks.put_all(pd.DataFrame({"id": range(3), "item": [7, 7, 8], "time": pd.Timestamp.now("UTC")}))
+    items = grid.create_map(f"{name}-items", key=KEY, columns=[Column("price", "f64")])
+    items.put_all([{"id": item, "price": 1.0} for item in (7, 8, 9)])
+
+    rarer = f"""SELECT id, views FROM "{items.name}" JOIN windows('{name}.item') WHERE views < :it_views ORDER BY id"""
+    rows = grid.sql(rarer, lookups={"it": (f"{name}.item", 7)}).to_list()
+    assert rows == [{"id": 8, "views": 1}, {"id": 9, "views": 0}]
 
 
 @pytest.mark.parametrize(

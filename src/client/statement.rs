@@ -43,6 +43,9 @@ impl Statement {
 
     /// Adds a lookup: the node reads the row of `key` in `map`, and each of its columns becomes the parameter
     /// `NAME_COLUMN`.
+    ///
+    /// `map` may also name windows, as in `lookup("user", "clicks.user", "ann")`. `key` is then the entity,
+    /// and each of its features becomes a parameter, as of the statement's `now()`.
     #[must_use]
     pub fn lookup(mut self, name: impl Into<String>, map: impl Into<String>, key: impl IntoKey) -> Self {
         self.lookups.push(Lookup { name: name.into(), map: map.into(), key: key.into_key() });

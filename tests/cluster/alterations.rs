@@ -143,7 +143,7 @@ fn payments(aggregate: &str) -> String {
             {{ name = 'amount', type = 'i64' }},
             {{ name = 'time', type = 'timestamp' }},
         ]
-        computed = [{{ name = 'twice', expr = '2 * spent' }}]
+        computed = [{{ name = 'twice', expr = '2 * spent' }}, {{ name = 'cents', expr = '100 * amount' }}]
         [map.payments.rolling]
         entity = 'card'
         time = 'time'
@@ -151,7 +151,7 @@ fn payments(aggregate: &str) -> String {
             {{ name = 'count', agg = 'count', over = '1d' }},
             {{ name = 'spent', agg = '{aggregate}', of = 'amount', over = '1d' }},
         ]
-        latest = {{ map = 'cards', columns = ['spent', 'count'] }}
+        latest = {{ map = 'cards', columns = ['twice', 'cents'] }}
         [binding.policy]
         map = 'payments'
         decision.column = 'decision'
@@ -181,7 +181,7 @@ async fn a_redefined_feature_is_computed_again_and_the_rest_stays() {
     let logins = "[map.logins]
         key = { name = 'id', type = 'i64' }
         columns = [{ name = 'card', type = 'i64' }]
-        context.lookups = [{ name = 'paid', map = 'cards', key = 'card', columns = ['spent'] }]";
+        context.lookups = [{ name = 'paid', map = 'cards', key = 'card', columns = ['twice'] }]";
     apply(&client, logins, &[], false).await.unwrap();
 
     let error = apply(&client, &payments("sum"), &[], false).await.unwrap_err();
@@ -192,7 +192,7 @@ async fn a_redefined_feature_is_computed_again_and_the_rest_stays() {
         "redefined `spent`, `twice`",
         "the rules of `policy` read `spent`",
         "`policy` reads `spent`, which new rows lack",
-        "a lookup of another map copies `spent`",
+        "a lookup of another map copies `twice`",
         "rewrites 3 stored rows",
     ] {
         assert!(changes.contains(part), "{changes}");
@@ -216,16 +216,19 @@ async fn a_redefined_feature_is_computed_again_and_the_rest_stays() {
             { "count": 3, "spent": 60.0, "twice": 120.0, "decision": "decline" },
         ])
     );
-    assert_eq!(sql(&client, "SELECT spent, count FROM cards").await, json!([{ "spent": 60.0, "count": 3 }]));
+    assert_eq!(
+        sql(&client, "SELECT twice, cents FROM cards").await,
+        json!([{ "twice": 120.0, "cents": 4000 }])
+    );
     let error = map.explain((7, 3), None).await.unwrap_err();
     assert!(error.message.contains("inputs have changed"), "{error}");
 
     // No job rewrites the latest row, and yet an open client stops seeing a dropped column there.
     let latest = client.map("cards").await.unwrap();
-    let fewer = payments("sum").replace("{ name = 'count', agg = 'count', over = '1d' },", "");
-    apply(&client, &fewer.replace(", 'count']", "]"), &["payments.count"], false).await.unwrap();
+    let fewer = payments("sum").replace(", { name = 'cents', expr = '100 * amount' }", "");
+    apply(&client, &fewer.replace(", 'cents']", "]"), &["payments.cents"], false).await.unwrap();
     let row: Value = latest.get(7).await.unwrap().unwrap();
-    assert_eq!((row.get("spent"), row.get("count")), (Some(&json!(60.0)), None));
+    assert_eq!((row.get("twice"), row.get("cents")), (Some(&json!(120.0)), None));
 }
 
 /// Payments with windows by card and by shop. `more` are further columns.

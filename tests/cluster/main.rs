@@ -33,6 +33,7 @@ mod idempotency;
 mod identity;
 mod jobs;
 mod jobs_failover;
+mod joins;
 mod latest;
 mod lineage;
 mod lost;

@@ -133,8 +133,8 @@ async fn a_restored_canary_serves_no_row_until_the_operator_goes_on_with_it() {
 const PAYMENTS: &str = "[map.payments]
     key = { name = 'id', type = 'i64', affinity = 'card' }
     columns = [{ name = 'card', type = 'str' }, { name = 'email', type = 'str' }, { name = 'device', type = 'str' }, { name = 'time', type = 'timestamp' }]
-    rolling = { entity = 'card', time = 'time', latest = { map = 'cards', columns = ['email', 'first_email'] }, features = [{ name = 'n', agg = 'count', over = '1d' }] }
-    computed = [{ name = 'owner', expr = 'coalesce(first_email, email)' }]
+    rolling = { entity = 'card', time = 'time', latest = { map = 'cards', columns = ['email', 'earlier_email'] }, features = [{ name = 'n', agg = 'count', over = '1d' }] }
+    computed = [{ name = 'owner', expr = 'coalesce(first_email, email)' }, { name = 'earlier_email', expr = 'first_email' }]
     context = { deadline_ms = 60000, windows = [{ entity = 'device', features = [{ name = 'first_email', agg = 'first', of = 'email', over = '1d' }, { name = 'uses', agg = 'count', over = '1d' }] }] }";
 
 async fn pay(cluster: &Cluster, map: &str, id: i64, person: &str, device: &str) {
@@ -154,7 +154,7 @@ async fn erase(cluster: &Cluster, entity: &str, value: &str) -> Value {
 /// The rows of a map of payments and of its latest map, before and after payments that read its window
 /// states.
 async fn observe(cluster: &Cluster, map: &str, latest: &str) -> Value {
-    let latest = select(cluster, &format!(r#"SELECT email, first_email FROM "{latest}" ORDER BY 1"#)).await;
+    let latest = select(cluster, &format!(r#"SELECT email, earlier_email FROM "{latest}" ORDER BY 1"#)).await;
     pay(cluster, map, 100, "ida", "shared").await;
     pay(cluster, map, 101, "eve", "stolen").await;
     json!([

@@ -20,13 +20,9 @@ async fn rows(client: &Client, statement: impl Into<Statement>) -> Result<Vec<Va
     soon(async { client.sql(statement).await?.all().await }).await
 }
 
-async fn three_nodes() -> Cluster {
-    Cluster::found_with(3, Options { partition_count: 7, ..options() }).await
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn both_phases_run_on_all_nodes_and_interfaces() {
-    let cluster = three_nodes().await;
+    let cluster = Cluster::found_with(2, Options { partition_count: 5, ..options() }).await;
     let client = cluster.client(0).await;
     let map = cards(&client, 100, "").await;
     // The id 41 exists under a second affinity, and that row must not be taken for the first.
@@ -42,7 +38,7 @@ async fn both_phases_run_on_all_nodes_and_interfaces() {
         assert_eq!(found, Ok(vec![json!({"id": 41, "distance": 0}), json!({"id": 40, "distance": 1})]));
 
         let request = json!({"statement": statement, "parameters": {"wanted": 41}}).to_string();
-        let (_, reply) = json_of(&cluster.nodes[2].address, "POST", "/v1/sql", &request).await;
+        let (_, reply) = json_of(&cluster.nodes[1].address, "POST", "/v1/sql", &request).await;
         assert_eq!(reply["rows"], json!([[41, 0], [40, 1]]));
     }
 

@@ -13,7 +13,7 @@ pub(crate) const LATENESS_MS: i64 = 300;
 /// The map with the newest payment of each card, the columns that it copies beside the time, its
 /// `silent_after` and `forget_after`.
 pub(crate) const LATEST: &str = "cards";
-pub(crate) const COPIED: [&str; 4] = ["amount", "tip", "earlier", "risk"];
+pub(crate) const COPIED: [&str; 3] = ["amount", "tip", "risk"];
 pub(crate) const SILENT_AFTER_MS: i64 = 150;
 pub(crate) const FORGET_AFTER_MS: i64 = 900;
 /// A payment of less is small.

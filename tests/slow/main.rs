@@ -8,6 +8,7 @@
 #[cfg(target_os = "linux")]
 mod flood;
 mod health;
+mod joins;
 #[cfg(target_os = "linux")]
 mod lookups;
 mod lost_log;

@@ -85,7 +85,8 @@ class Latest(Definition):
 
     Attributes:
         map: The name of that map. Its key is the entity.
-        columns: The columns, features and scores that it copies. It always has the event time.
+        columns: The columns and scores that it copies. It always has the event time. It cannot copy window features,
+            which a query reads with `JOIN windows('MAP.ENTITY')`.
         silent_after: Adds the column `silent`, which turns true after this long without an event.
         forget_after: An entity's row expires after this long without an event.
     """

@@ -23,7 +23,8 @@ use super::{SpecError, map::Checked, rolling::RollingSpec};
 pub struct LatestSpec {
     /// The name of the second map. Its key is the entity.
     pub map: String,
-    /// The columns, features and scores to copy. The event time is always copied.
+    /// The columns and scores to copy. The event time is always copied. Window features are rejected, because
+    /// a copy would not follow the time: a query reads them with `JOIN windows('MAP.ENTITY')`.
     #[serde(default)]
     pub columns: Vec<String>,
     /// Adds the column `silent`, which is true while the entity has had no event for this long, such as `5m`.

@@ -62,9 +62,13 @@ impl<'s> Editor<'s> {
         }
     }
 
-    /// Packs a row of an older schema again, in the layout of `schema`.
+    /// Packs a row again, in the layout of `schema`. That is the schema which reads the row, or one that has
+    /// further columns after those. Columns that the row does not have stay missing.
+    ///
+    /// # Errors
+    /// `invalid` if the row is too long under `schema`.
     #[cold]
-    fn repack(schema: &'s Schema, row: RowRef<'_>) -> Result<Self> {
+    pub fn repack(schema: &'s Schema, row: RowRef<'_>) -> Result<Self> {
         let mut builder = Builder::of(schema, Writer::Grid);
         for (at, value) in row.values().enumerate().filter(|(_, value)| !value.is_null()) {
             builder.set(at, value)?;

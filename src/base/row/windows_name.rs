@@ -13,6 +13,13 @@ pub struct WindowsName {
     pub entity: String,
 }
 
+impl WindowsName {
+    /// Whether a text that names either a map or windows, as in the lookup of a query, names windows.
+    pub fn is_meant_by(text: &str) -> bool {
+        text.contains('.')
+    }
+}
+
 impl FromStr for WindowsName {
     type Err = Error;
 

@@ -21,13 +21,14 @@ const MAPS: &str = "
 [map.logins]
 key = { name = 'id', type = 'i64', affinity = 'card' }
 columns = [{ name = 'card', type = 'i64' }, { name = 'at', type = 'timestamp' }]
-rolling = { entity = 'card', time = 'at', features = [{ name = 'n', agg = 'count', over = ['1h', '1d'] }], latest = { map = 'cards', columns = ['n_1h'] } }
+computed = [{ name = 'busy', expr = 'n_1h > 9' }]
+rolling = { entity = 'card', time = 'at', features = [{ name = 'n', agg = 'count', over = ['1h', '1d'] }], latest = { map = 'cards', columns = ['busy'] } }
 [map.pay]
 requires_approval = true
 key = { name = 'id', type = 'i64' }
 columns = [{ name = 'owner', type = 'i64' }, { name = 'radius', type = 'f64', min = 0.1 }]
 scores = [{ name = 'risk', type = 'f32' }, { name = 'decision', type = 'str' }]
-context.lookups = [{ name = 'card', map = 'cards', key = 'owner', columns = ['n_1h'] }]
+context.lookups = [{ name = 'card', map = 'cards', key = 'owner', columns = ['busy'] }]
 ";
 const LOW: &str = "{ name = 'low', when = 'radius < 5', then = 'ok' }";
 const HIGH: &str = "{ name = 'high', when = 'radius > 2', then = 'no' }";

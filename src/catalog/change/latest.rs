@@ -11,8 +11,9 @@ use std::sync::Arc;
 
 use embergrid_api::resource::{Spec, map::MapSpec};
 use embergrid_base::row::{
-    Column, Kind, Schema,
+    Column, Kind, Schema, WindowsName,
     latest::{Latest, SILENT},
+    rolling_file::{Aggregate, Feature},
     schema_file::MapFile,
 };
 use embergrid_types::{Error, KeyKind, Result, SchemaId};
@@ -97,6 +98,8 @@ fn file_of(parent: &Map, latest: &Latest) -> Result<MapFile> {
 
     let mut columns = Vec::new();
     for name in &latest.columns {
+        check_not_window(parent, latest, &entity.name, name)?;
+
         // The first column is the event time.
         let copy = Column::new(name, copied_kind(parent, schema, name)?);
         columns.push(if columns.is_empty() { copy } else { copy.nullable() });
@@ -111,6 +114,41 @@ fn file_of(parent: &Map, latest: &Latest) -> Result<MapFile> {
         key_kind: Some(if entity.kind == Kind::Str { KeyKind::Str } else { KeyKind::I64 }),
         schema: Some(Schema::new(SchemaId(0), columns)?),
         ..MapFile::plain(&latest.map)
+    })
+}
+
+/// Rejects a copy of a window feature, which would not follow the time: an item that nobody has viewed for a
+/// week would keep its views of the last hour.
+fn check_not_window(parent: &Map, latest: &Latest, own_entity: &str, name: &str) -> Result<()> {
+    let Some((windows, feature)) = window_feature(parent, own_entity, name) else { return Ok(()) };
+
+    // The keys of the latest map are values of the parent's own entity. Other windows need another map.
+    let is_own = windows.map == parent.name && windows.entity == own_entity;
+    let rows = if is_own { latest.map.as_str() } else { "MAP" };
+    Err(Error::invalid(format!(
+        "the column `{name}` is a window feature, and its copy would keep the value of the entity's newest \
+         event however much time passes"
+    ))
+    .hint(format!(
+        "leave it out, and query its present value: `SELECT {feature} FROM {rows} JOIN windows('{windows}')`"
+    )))
+}
+
+/// The windows that fill the column `name`, and its name there. `None` if it is no window feature, and for
+/// `unseen`, which describes the event itself.
+fn window_feature<'a>(parent: &'a Map, own_entity: &str, name: &'a str) -> Option<(WindowsName, &'a str)> {
+    let fills = |feature: &Feature| feature.name == name && feature.aggregate != Aggregate::Unseen;
+    let of_parent = |entity: &str| WindowsName { map: parent.name.clone(), entity: entity.to_owned() };
+
+    if parent.rolling.iter().any(|rolling| rolling.active().any(fills)) {
+        return Some((of_parent(own_entity), name));
+    }
+    if let Some(windows) = parent.enrichment.windows().find(|windows| windows.active().any(fills)) {
+        return Some((of_parent(&windows.entity), name));
+    }
+    parent.enrichment.lookups().find_map(|lookup| {
+        let feature = lookup.columns.iter().find(|feature| lookup.copy_of(feature) == name)?;
+        Some((lookup.windows_name()?, feature.as_str()))
     })
 }
 

@@ -17,11 +17,12 @@ const PAYMENTS: &str = "
 [map.pay]
 key = { name = 'id', type = 'i64' }
 columns = [{ name = 'card', type = 'str' }, { name = 'at', type = 'timestamp' }, { name = 'zip', type = 'str' }]
+computed = [{ name = 'hour', expr = 'extract(hour from at)' }]
 [map.pay.rolling]
 entity = 'card'
 time = 'at'
 features = [{ name = 'n', agg = 'count', over = '1h' }]
-latest = { map = 'cards', columns = ['n'] }
+latest = { map = 'cards', columns = ['hour'] }
 ";
 const ZIP: &str = ", { name = 'zip', type = 'str' }";
 
@@ -82,7 +83,7 @@ fn an_empty_map_keeps_what_the_lookups_of_other_maps_need() {
         "[map.logins]
         key = { name = 'id', type = 'i64' }
         columns = [{ name = 'card', type = 'str' }]
-        context.lookups = [{ name = 'paid', map = 'cards', key = 'card', columns = ['n'] }]",
+        context.lookups = [{ name = 'paid', map = 'cards', key = 'card', columns = ['hour'] }]",
     );
 
     for (from, to, expected) in [
@@ -97,10 +98,10 @@ fn an_empty_map_keeps_what_the_lookups_of_other_maps_need() {
 
 #[test]
 fn a_feature_is_not_retired_while_another_definition_names_it() {
-    let retired = PAYMENTS.replace("{ name = 'n', agg = 'count', over = '1h' }", "");
-    let error = apply(&mut defined(""), &retired).unwrap_err();
-    assert!(error.message.contains("[rolling.latest]: it reads the column `n`"), "{error}");
+    let error = apply(&mut defined(""), &PAYMENTS.replace("computed =", "# computed =")).unwrap_err();
+    assert!(error.message.contains("[rolling.latest]: it reads the column `hour`"), "{error}");
 
+    let retired = PAYMENTS.replace("{ name = 'n', agg = 'count', over = '1h' }", "");
     let sink = "[connection.bus]\ntype = 'kafka'\nbrokers = ['kafka:9092']
         [sink.out]\nconnection = 'bus'\nmap = 'pay'\ntopic = 'alerts'\nwhere = 'n > 3'";
     let mut catalog = founded();

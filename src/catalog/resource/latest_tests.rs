@@ -51,11 +51,11 @@ fn it_is_created_before_the_maps_that_look_it_up_and_gains_columns() {
     apply(&mut catalog, &format!("{ALERTS}{READINGS}{LATEST}")).unwrap();
     assert_eq!(catalog.map("devices").unwrap().key_kind, Some(KeyKind::I64));
     assert_eq!(columns(&catalog), "at timestamp, temp f64, silent bool");
-    let extended = format!("{READINGS}{}", LATEST.replace("'temp'", "'anomaly', 'temp', 'at', 'n'"));
+    let extended = format!("{READINGS}{}", LATEST.replace("'temp'", "'anomaly', 'temp', 'at'"));
     assert!(!may_apply(&catalog, "admin:readings read:readings", &extended));
     assert!(may_apply(&catalog, "admin:readings", &format!("{READINGS}{LATEST}")));
     apply(&mut catalog, &extended).unwrap();
-    assert_eq!(columns(&catalog), "at timestamp, anomaly f32, temp f64, n i64, silent bool");
+    assert_eq!(columns(&catalog), "at timestamp, anomaly f32, temp f64, silent bool");
 }
 
 #[test]
@@ -104,6 +104,25 @@ fn wrong_definitions_are_rejected() {
     let task = JobTask::Update { update: RowUpdate::Set("SET temp = 1".into()), mode: UpdateMode::Plain };
     let rejection = defined().apply(&Command::StartJob(NewJob::new("devices", task, Timestamp(0))));
     assert!(rejection.unwrap_err().message.contains("is read-only"));
+}
+
+#[test]
+fn a_window_feature_is_not_copied_but_joined() {
+    let windows = "context.windows = [{ entity = 'floor(temp)::bigint', features = [
+        { name = 'alike', agg = 'count', over = '1h' },
+        { name = 'is_first', agg = 'unseen', of = 'device', over = '1h' },
+    ] }]\n";
+    let copying =
+        |name: &str| apply(&mut founded(), &format!("{READINGS}{windows}{}", LATEST.replace("temp", name)));
+
+    for (name, query) in [
+        ("n", "SELECT n FROM devices JOIN windows('readings.device')"),
+        ("alike", "SELECT alike FROM MAP JOIN windows('readings.floor(temp)::bigint')"),
+    ] {
+        let rejection = copying(name).unwrap_err().to_string();
+        assert!(rejection.contains("the entity's newest event") && rejection.contains(query), "{rejection}");
+    }
+    copying("is_first").unwrap();
 }
 
 #[test]

@@ -2,9 +2,10 @@
 //!
 //! For example, `--lookup user=users:17` reads the key 17 of the map `users`, and its column `age` becomes
 //! the parameter `:user_age`. `--affinity` gives the part of that key that selects its partition, if it has
-//! one.
+//! one. `--lookup user=clicks.user:ann` reads the windows that `clicks` keeps for the `user` Ann instead.
 
 use clap::Args;
+use embergrid_base::row::WindowsName;
 use embergrid_client::{Client, Statement};
 use embergrid_types::{Error, Key, shown_name};
 
@@ -14,8 +15,8 @@ use crate::failure::{Failure, Result};
 #[derive(Debug, Args)]
 #[group(skip)]
 pub(super) struct Lookups {
-    /// Read the row KEY from MAP first, and pass each of its columns as the parameter `:NAME_COLUMN`. Can be
-    /// repeated.
+    /// Read the row KEY from MAP first, and pass each of its columns as the parameter `:NAME_COLUMN`. With
+    /// `MAP.ENTITY` in place of MAP, read the features of the entity KEY instead. Can be repeated.
     #[arg(long = "lookup", value_name = "NAME=MAP:KEY", value_parser = parse_lookup)]
     lookups: Vec<Lookup>,
     /// The partition key of the row that `--lookup NAME` reads.
@@ -47,11 +48,16 @@ impl Lookups {
         Ok(())
     }
 
-    /// Adds the lookups to a statement. Each key is read by the type of its map.
+    /// Adds the lookups to a statement. Each key is read by the type of its map. An entity stays a text,
+    /// which the node reads.
     pub(super) async fn add_to(&self, client: &Client, mut statement: Statement) -> Result<Statement> {
         for Lookup { name, map, key } in &self.lookups {
             let within = |error: Error| error.within_named("lookup", name);
-            let kind = client.map(map).await.map_err(within)?.description().key_kind;
+            let kind = if WindowsName::is_meant_by(map) {
+                None
+            } else {
+                client.map(map).await.map_err(within)?.description().key_kind
+            };
             let affinity = self.affinities.iter().find(|(of, _)| of == name).map(|(_, text)| text.as_str());
             statement = statement.lookup(name, map, Key::parse(key, kind, affinity).map_err(within)?);
         }

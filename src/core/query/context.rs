@@ -12,7 +12,7 @@ use embergrid_definitions::expr::{CallSite, Models};
 use embergrid_types::{Error, Result, SchemaId, Timestamp, shown_name};
 use serde::{Deserialize, Serialize};
 
-use super::predictor::kind_of;
+use super::{EntityWindows, predictor::kind_of};
 use crate::binding::Compiled;
 
 /// The values that are the same for all nodes of a query.
@@ -37,6 +37,8 @@ pub struct Context<'a> {
     pub map: Option<&'a Map>,
     /// The bindings that score that map.
     pub bindings: &'a [Arc<Compiled>],
+    /// The windows of each of the statement's joins, in their order.
+    pub joined: &'a [Arc<EntityWindows>],
     /// Resolves `name`, `name@alias` or `name@1`, to the same version each time.
     pub model: &'a dyn Fn(&str) -> Result<Arc<ModelVersion>>,
 }

@@ -4,7 +4,7 @@ use embergrid_base::row::Column;
 use embergrid_catalog::Map;
 use embergrid_definitions::expr::{Direction, Expr};
 
-use super::{Access, Batch, Plan};
+use super::{Access, Batch, Join, Plan};
 
 /// The name of a step, and its detail.
 type Step = (&'static str, String);
@@ -42,6 +42,17 @@ fn steps_on_rows(plan: &Plan) -> Vec<Step> {
     let select = plan.select();
     let mut steps = Vec::new();
     if let Some(filter) = &select.filter {
+        let is_whole = select.joined_filter.is_none();
+        let detail = if is_whole { filter.text() } else { "the terms that read only stored columns" };
+        steps.push(("filter", detail.to_owned()));
+    }
+    for windows in plan.join().into_iter().flat_map(Join::windows) {
+        let features: Vec<_> = windows.features().map(|feature| feature.name.as_str()).collect();
+        if !features.is_empty() {
+            steps.push(("join windows", format!("{}: {}", windows.name, features.join(", "))));
+        }
+    }
+    if let Some(filter) = &select.joined_filter {
         steps.push(("filter", filter.text().to_owned()));
     }
     for predictor in plan.predictors() {

@@ -3,6 +3,7 @@
 //! 1. The [`Access`] path names the partitions, and reads the candidate rows of each.
 //! 2. A scan filters them in batches. If a page may end within the partition, a [`ScanCursor`] puts the
 //!    matching rows in an order that all replicas share, so that the scan can continue at another primary.
+//!    If the query has a [`Join`], that appends the features of windows to each row.
 //! 3. On a primary, the [`Plan`] filters rows into a [`Partial`] result of bounded size: rows, the top rows,
 //!    or groups. If the query calls `predict`, the caller scores the rows that pass the filter with each
 //!    [`Predictor`], and adds them as [`Candidate`]s.
@@ -24,6 +25,7 @@ mod cursor;
 mod describe;
 mod explain;
 mod groups;
+mod join;
 mod merger;
 mod moments;
 mod ordered;
@@ -36,6 +38,7 @@ mod sum;
 #[cfg(test)]
 mod tests;
 mod values;
+mod windows;
 
 pub use access::{Access, Rows};
 pub use batch::Batch;
@@ -43,7 +46,9 @@ pub use context::{Arguments, Context, model_reference};
 pub use cursor::ScanCursor;
 pub use describe::{describe, show_tables};
 pub use explain::explain;
+pub use join::Join;
 pub use merger::Merger;
 pub use plan::{Candidate, Partial, Plan};
 pub use predictor::Predictor;
 pub use values::MAX_RESULT_ROW_BYTES;
+pub use windows::{EntityWindows, WindowTable};

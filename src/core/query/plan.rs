@@ -10,6 +10,9 @@
 //! module. The caller collects the rows that [match](Plan::matches), runs each [`Predictor`] on them, and
 //! passes the rows with their predictions to [`Plan::add_candidate`].
 //!
+//! With a [`Join`], the caller first passes each stored row through that, and these calls take the joined
+//! row.
+//!
 //! An *attachment* is a value that expressions read although it is no column of the row: a prediction, or the
 //! model version that has scored the row (`__model.BINDING`, where a *binding* ties a model to the map).
 //!
@@ -28,8 +31,9 @@ use embergrid_types::{Error, Key, KeyRef, Result};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Arguments, Batch, Context, Predictor,
+    Arguments, Batch, Context, Join, Predictor,
     groups::{self, PartialGroups},
+    join,
     sorter::{Sorter, TieBreak},
     values::project,
 };
@@ -48,6 +52,8 @@ pub struct Plan {
     select: Arc<Select>,
     /// The schema that reads the rows, or `None` for a plain map, whose values are bytes.
     schema: Option<Arc<Schema>>,
+    /// If present, the plan takes joined rows, and `schema` is theirs.
+    join: Option<Arc<Join>>,
     /// One for each of the attachments of `select`, in the same order.
     attachments: Vec<Attacher>,
     /// The features of its predictions that are neither columns nor constants.
@@ -126,7 +132,8 @@ impl Plan {
     /// and compiles again.
     ///
     /// # Errors
-    /// Those of [`Select::compile`], and `invalid` if a feature does not fit its model.
+    /// Those of [`Select::compile`], and `invalid` if a feature does not fit its model, or the map does not
+    /// fit the windows that it is joined with.
     pub fn compile(
         parsed: &ParsedSelect,
         context: &Context<'_>,
@@ -142,15 +149,33 @@ impl Plan {
         }
 
         let scope = context.map.map_or(Scope::plain(None), Map::scope).with_now(Some(*now));
-        let statement = SelectContext { began_under: *began_under, models: context, predicted, seed: *seed };
+        let features = match context.map {
+            Some(map) => join::features_of(map, &parsed.joins, context.joined)?,
+            None => Vec::new(),
+        };
+        let statement = SelectContext {
+            began_under: *began_under,
+            models: context,
+            predicted,
+            seed: *seed,
+            joined: &features,
+        };
         let select = match Select::compile(parsed, &scope.with_parameters(parameters), &statement)? {
-            Staged::Ready(select) => select,
+            Staged::Ready(select) => Arc::new(select),
             Staged::Needs(site, prediction) => {
                 return Ok(Staged::Needs(site, Predictor::new(&prediction, context, None)?));
             }
         };
 
-        let schema = context.map.and_then(Map::schema);
+        let stored = context.map.and_then(Map::schema);
+        let join = match stored {
+            Some(stored) if !select.joined.is_empty() => {
+                Some(Arc::new(Join::new(&select, stored, context.joined, *now)?))
+            }
+            _ => None,
+        };
+        let schema = join.as_ref().map(|join| &join.schema).or(stored);
+
         let mut attachments = Vec::new();
         for attachment in &select.attachments {
             attachments.push(match attachment {
@@ -166,17 +191,17 @@ impl Plan {
         let computed_features =
             select.attachments.iter().flat_map(Attachment::computed_features).cloned().collect();
 
-        Ok(Staged::Ready(Plan {
-            computed_features,
-            select: Arc::new(select),
-            schema: schema.cloned(),
-            attachments,
-        }))
+        Ok(Staged::Ready(Plan { computed_features, select, schema: schema.cloned(), join, attachments }))
     }
 
     /// The clauses of the query.
     pub fn select(&self) -> &Select {
         &self.select
+    }
+
+    /// The join through which the stored rows must pass first, if the plan reads joined features.
+    pub fn join(&self) -> Option<&Join> {
+        self.join.as_deref()
     }
 
     /// The calls of `predict` that run for each row.
@@ -212,6 +237,11 @@ impl Plan {
     /// rows only one by one.
     pub fn batch_values(&self) -> Option<Vec<&Expr>> {
         let select = &*self.select;
+
+        // A batch has the stored rows, and not the joined ones.
+        if self.join.is_some() {
+            return None;
+        }
 
         // The rows of a batch have no attachments. The packed key is needed only for the few that are kept.
         if !self.attachments.iter().all(|attacher| matches!(attacher, Attacher::PackedKey)) {
@@ -329,10 +359,11 @@ impl Plan {
         values
     }
 
-    /// Whether a row satisfies `WHERE`.
+    /// Whether a row satisfies `WHERE`. A joined row has already passed the terms that read no feature.
     #[inline]
     fn filter(&self, row: &RowInput<'_>) -> Result<bool> {
-        match &self.select.filter {
+        let filter = if self.join.is_some() { &self.select.joined_filter } else { &self.select.filter };
+        match filter {
             Some(filter) => filter.matches(row),
             None => Ok(true),
         }
@@ -370,6 +401,6 @@ fn scoring_version<'v>(record: &Record, binding: &Compiled) -> Value<'v> {
 }
 
 /// Adds the key of a row to an error.
-fn in_row(key: KeyRef<'_>, error: Error) -> Error {
+pub(super) fn in_row(key: KeyRef<'_>, error: Error) -> Error {
     error.within(format_args!("row {key}"))
 }

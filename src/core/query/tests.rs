@@ -79,7 +79,8 @@ fn plan(map: &Map, text: &str) -> Result<Plan> {
 
 fn compile(map: &Map, parsed: &ParsedSelect) -> Result<Plan> {
     let model = |_: &str| Err(Error::invalid("there are no models"));
-    let context = Context { map: parsed.map.as_ref().map(|_| map), bindings: &[], model: &model };
+    let context =
+        Context { map: parsed.map.as_ref().map(|_| map), bindings: &[], joined: &[], model: &model };
     let ids = Parameter::from(Vec::from_iter(5..50));
     let parameters =
         Parameters::from_iter([("two", 2.into()), ("ids", ids), ("none", Parameter::List(Vec::new()))]);
@@ -295,7 +296,7 @@ fn unsupported_sql_is_rejected() {
         ("DROP TABLE m", "`embergrid map drop`"),
         ("alter table m add column y int", "`embergrid apply`"),
         ("SELECT id, FROM m", "expected an expression, found `FROM`"),
-        ("SELECT * FROM m a LEFT JOIN o b ON a.id = b.id", "joins are not supported at column 24"),
+        ("SELECT * FROM m a LEFT JOIN o b ON a.id = b.id", "joins of maps are not supported at column 24"),
         ("SELECT * FROM m, o", "grid.duckdb()"),
         ("SELECT * FROM m WHERE id IN (SELECT id FROM m)", "subqueries"),
         ("SELECT id FROM m UNION SELECT id FROM m", "unions"),

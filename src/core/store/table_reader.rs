@@ -15,6 +15,7 @@ use super::{
 };
 
 /// The committed rows of one map in one partition.
+#[derive(Clone)]
 pub struct TableReader {
     table: Arc<Table>,
     seed: Seed,

@@ -80,6 +80,20 @@ impl NamedWindows {
         self.features.iter().find(|feature| feature.name == name)
     }
 
+    /// The same windows, of which a [read](Self::read) computes only the wanted features. `None` if there is
+    /// none.
+    pub fn only(&self, is_wanted: impl Fn(&NamedFeature) -> bool) -> Option<NamedWindows> {
+        let features: Vec<NamedFeature> =
+            self.features.iter().filter(|feature| is_wanted(feature)).cloned().collect();
+        if features.is_empty() {
+            return None;
+        }
+
+        let columns: Vec<usize> = features.iter().map(|feature| feature.column).collect();
+        let plan = Arc::new(self.plan.only(&columns));
+        Some(NamedWindows { plan, features, coverage: self.coverage.clone(), ..*self })
+    }
+
     /// The time at which a `record` is read "as of now". It is later than `now` if the entity has an event
     /// that is a little ahead of the clock, so that the event is included.
     pub fn present(record: Option<&[u8]>, now: Timestamp) -> Timestamp {
@@ -194,7 +208,7 @@ impl<'a> MapShape<'a> {
     }
 
     /// The entities that have a readable feature, each once.
-    fn readable_entities(self) -> Vec<&'a str> {
+    pub fn readable_entities(self) -> Vec<&'a str> {
         let mut entities = Vec::new();
         if self.rolling.is_some_and(|rolling| rolling.active().any(is_readable)) {
             entities.extend(self.affinity());

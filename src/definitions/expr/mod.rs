@@ -76,8 +76,8 @@ pub use program::{
 };
 pub use record::{Argument, FieldPath, Part, RecordExpr, Step};
 pub use scope::{RowInput, Scope};
-pub use select::{Direction, Grouping, Select, SelectContext, Staged};
-pub use statement::{ParsedSelect, Statement};
+pub use select::{Direction, Grouping, JoinedFeature, Select, SelectContext, Staged};
+pub use statement::{ParsedJoin, ParsedSelect, Statement};
 pub use steps::{MAX_ROW_STEPS, SLICE_STEPS, StepBudget};
 pub use update::Update;
 pub use value::Value;

@@ -1,7 +1,7 @@
 //! A type-checked `SELECT`: the result of compiling a [`ParsedSelect`], from which a query is planned and
 //! run.
 
-use embergrid_base::row::{Column, Parameter};
+use embergrid_base::row::{Column, Kind, Parameter};
 use embergrid_types::{Result, SchemaId};
 
 use super::{
@@ -15,8 +15,13 @@ pub struct Select {
     /// The values that the query must compute for each row before its expressions can read them, such as
     /// predictions.
     pub attachments: Vec<Attachment>,
-    /// `WHERE`.
+    /// The joined features that it reads, as indices into [`SelectContext::joined`]. Its expressions read
+    /// them as further columns of the row, in this order.
+    pub joined: Vec<usize>,
+    /// `WHERE`. With joined features, it has only the terms that the stored row decides alone.
     pub filter: Option<Predicate>,
+    /// With joined features, the other terms of `WHERE`.
+    pub joined_filter: Option<Predicate>,
     /// The `WHERE` of a statement over a subquery, if it reads a prediction. It is tested after the models
     /// have run, and `filter` has only the subquery's condition.
     pub scored_filter: Option<Predicate>,
@@ -48,6 +53,22 @@ pub struct SelectContext<'a> {
     pub predicted: &'a [(CallSite, Parameter)],
     /// The seed of `random()`.
     pub seed: u64,
+    /// The features of all its joins.
+    pub joined: &'a [JoinedFeature<'a>],
+}
+
+/// A feature that a statement may read through `JOIN windows(..)`.
+#[derive(Clone, Copy, Debug)]
+pub struct JoinedFeature<'a> {
+    /// The [qualifier](super::ParsedJoin::qualifier) of its join.
+    pub qualifier: &'a str,
+    /// Its name.
+    pub name: &'a str,
+    /// The type of its values.
+    pub kind: Kind,
+    /// Whether its join follows a subquery. Then only the outer statement sees it, and otherwise only the
+    /// `SELECT` that names the map.
+    pub follows_subquery: bool,
 }
 
 /// The outcome of a compilation that may have to wait for a model.

@@ -9,6 +9,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use embergrid_base::row::WindowsName;
 use embergrid_types::{Error, Result, shown_name};
 use sqlparser::{
     ast::{Expr, Value},
@@ -23,12 +24,16 @@ use super::{
 
 /// The hint of a syntax error.
 const GRAMMAR: &str = "a statement is [EXPLAIN] SELECT [DISTINCT] .. [FROM map | FROM (SELECT ..)] \
-    [WHERE ..] [GROUP BY ..] [HAVING ..] [ORDER BY ..] [LIMIT n] [OFFSET n], SHOW TABLES, or DESCRIBE map";
+    [JOIN windows('MAP.ENTITY')] [WHERE ..] [GROUP BY ..] [HAVING ..] [ORDER BY ..] [LIMIT n] [OFFSET n], \
+    SHOW TABLES, or DESCRIBE map";
 /// The hint for SQL that is valid but not supported, such as a join.
-const ONE_MAP: &str = "a query reads one map, or one subquery over a map, as in FROM (SELECT .. LIMIT 200); \
-    in Python, `grid.duckdb()` gives a DuckDB connection in which every map is a table";
+const ONE_MAP: &str = "a query reads one map, or one subquery over a map, as in FROM (SELECT .. LIMIT 200), \
+    and joins only windows('MAP.ENTITY'); in Python, `grid.duckdb()` gives a DuckDB connection in which every \
+    map is a table";
 /// The qualifier of a subquery without an alias.
 const UNNAMED_SUBQUERY: &str = "subquery";
+/// The most joins of one statement. Each reads further records for every row.
+const MAX_JOINS: usize = 8;
 /// The words that are an alias only after `AS` or in quotes: they may begin a clause, or continue an
 /// expression in other dialects.
 const RESERVED: &str = "AND AS BY CROSS EXCEPT EXCLUDE FETCH FILTER FOR FROM FULL GROUP HAVING INNER \
@@ -55,6 +60,8 @@ pub struct ParsedSelect {
     pub map: Option<String>,
     /// The statement in `FROM (SELECT ..)`, which has no subquery itself.
     pub subquery: Option<Arc<ParsedSelect>>,
+    /// The windows that are joined with the rows of that map: first those of the subquery, then its own.
+    pub joins: Vec<ParsedJoin>,
     /// The names of the parameters that it uses.
     pub parameters: BTreeSet<String>,
     /// Whether it calls `predict`, which also reads the parameters that are named like its model's features.
@@ -85,6 +92,18 @@ impl ParsedSelect {
         let name = if self.subquery.is_some() { Some(UNNAMED_SUBQUERY) } else { self.map.as_deref() };
         self.alias.as_deref().or(name)
     }
+}
+
+/// `JOIN windows('MAP.ENTITY') [[AS] alias]`.
+#[derive(Clone, Debug)]
+pub struct ParsedJoin {
+    /// The name in the parentheses.
+    pub windows: WindowsName,
+    /// The name that qualifies its features, as `c` does in `c.views_1h`: its alias, or else the name of its
+    /// map.
+    pub qualifier: String,
+    /// Whether it follows a subquery, rather than the name of a map.
+    pub follows_subquery: bool,
 }
 
 #[derive(Debug)]
@@ -201,9 +220,10 @@ impl Clauses<'_> {
             };
         }
         let alias = if map.is_some() { self.alias("a name for the map")? } else { None };
+        let joins = if map.is_some() { self.joins(subquery.as_deref())? } else { Vec::new() };
         // `FROM a, b` is a join too.
         if *self.peek() == Token::Comma {
-            return Err(unsupported("joins", self.parser.peek_token_ref()));
+            return Err(unsupported("joins of maps", self.parser.peek_token_ref()));
         }
 
         let filter = self.term_after("WHERE")?;
@@ -221,6 +241,7 @@ impl Clauses<'_> {
         Ok(ParsedSelect {
             map,
             subquery,
+            joins,
             parameters: self.parameters(),
             calls_predict: self.has_called("predict"),
             alias,
@@ -311,6 +332,31 @@ impl Clauses<'_> {
         } else {
             Ok(None)
         }
+    }
+
+    /// `[JOIN windows('MAP.ENTITY') [[AS] name]] ..`. The result begins with the joins of the `subquery` that
+    /// these follow.
+    fn joins(&mut self, subquery: Option<&ParsedSelect>) -> Result<Vec<ParsedJoin>> {
+        let mut joins = subquery.map(|subquery| subquery.joins.clone()).unwrap_or_default();
+        while self.accept("JOIN") {
+            self.expect("windows")?;
+            let [Token::LParen, Token::SingleQuotedString(name), Token::RParen] = self.parser.peek_tokens()
+            else {
+                return Err(self.expected("the name of windows, such as ('clicks.item')"));
+            };
+            for _ in 0..3 {
+                self.parser.advance_token();
+            }
+
+            let windows: WindowsName = name.parse()?;
+            let qualifier = self.alias("a name for the windows")?.unwrap_or_else(|| windows.map.clone());
+            joins.push(ParsedJoin { windows, qualifier, follows_subquery: subquery.is_some() });
+        }
+
+        if joins.len() > MAX_JOINS {
+            return Err(Error::invalid(format!("a query has at most {MAX_JOINS} joins")));
+        }
+        Ok(joins)
     }
 
     /// `[GROUP BY ALL | GROUP BY term, ..]`.
@@ -476,10 +522,12 @@ impl Clauses<'_> {
         Ok(())
     }
 
-    /// The error for a statement that has a `JOIN` or a misplaced `SELECT`; `None` if it has neither.
+    /// The error for a statement that joins a map or has a misplaced `SELECT`; `None` if it has neither.
     fn join_or_subquery_error(&self) -> Option<Error> {
-        if let Some(join) = self.tokens().find(|next| is_word(&next.token, "JOIN")) {
-            return Some(unsupported("joins", join));
+        for (first, next) in self.tokens().zip(self.tokens().skip(1)) {
+            if is_word(&first.token, "JOIN") && !is_word(&next.token, "windows") {
+                return Some(unsupported("joins of maps", first));
+            }
         }
 
         // The statement may have one subquery, directly after `FROM (`.

@@ -80,7 +80,7 @@ pub(super) struct SeriesPlan {
 }
 
 /// One active feature: an aggregate over a window, and the column that receives it.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct FeaturePlan {
     pub(super) column: usize,
     /// The hidden column for the [provenance] of its value, if it has one.
@@ -275,6 +275,27 @@ impl Plan {
             }
         }
         features
+    }
+
+    /// A plan that reads only the features in these `columns`, as if the others were retired. It must not
+    /// pack events.
+    pub(crate) fn only(&self, columns: &[usize]) -> Plan {
+        let mut narrowed = Vec::with_capacity(self.series.len());
+        for series in &self.series {
+            let wanted = series.features.iter().filter(|feature| columns.contains(&feature.column));
+            let features: Vec<FeaturePlan> = wanted.cloned().collect();
+            let of = if features.is_empty() { Vec::new() } else { series.of.clone() };
+            narrowed.push(SeriesPlan { of, condition: None, features, ..*series });
+        }
+
+        Plan {
+            schema: self.schema.clone(),
+            layout: self.layout.clone(),
+            series: narrowed,
+            columns: columns.to_vec(),
+            entities: Vec::new(),
+            ..*self
+        }
     }
 
     /// Whether [`features`](Plan::features) leaves out one because it needs labels that the window state no

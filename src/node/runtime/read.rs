@@ -6,7 +6,11 @@
 //!
 //! Numbered rules are those of `src/docs/internals/protocol.md`.
 
-use embergrid_core::store::{Cursor, NotServing, PREFETCH_BATCH, Reader, Record, TableReader, prefetch};
+use embergrid_core::{
+    partition::read_coverage,
+    query::{EntityWindows, WindowTable},
+    store::{Cursor, NotServing, PREFETCH_BATCH, Reader, Record, TableReader, prefetch},
+};
 use embergrid_telemetry::MapUsage;
 use embergrid_types::{JoinId, Key, MapId, PartitionId, Result};
 use smallvec::SmallVec;
@@ -66,6 +70,22 @@ impl Grid {
         shared.read(partition, |reader| {
             self.check_before_scan(reader, map)?;
             reader.read_table(map, read, || shared.clock.mono_us())
+        })
+    }
+
+    /// Opens the committed window states of `windows` in a partition that this node leads. Like a
+    /// [scan](TableReader::scan), the tables may still be read after the lease has ended.
+    pub fn window_tables(&self, windows: &EntityWindows, partition: PartitionId) -> Result<Vec<WindowTable>> {
+        let shared = &self.inner.shared;
+        let mono_us = || shared.clock.mono_us();
+        shared.read(partition, |reader| {
+            let mut tables = Vec::with_capacity(windows.tables.len());
+            for table in &windows.tables {
+                let coverage = read_coverage(reader, table, mono_us)?.into_owned();
+                let states = reader.read_table(table.table(), TableReader::clone, mono_us)?;
+                tables.push(WindowTable { states, coverage });
+            }
+            Ok::<_, NotServing>(tables)
         })
     }
 

@@ -119,6 +119,16 @@ pub(super) fn key(map: &Map, text: &[u8]) -> Result<Key> {
     key_of(map, text, |_, _| false)
 }
 
+/// An entity, as a key with its text. It is written like a key without an affinity.
+pub(super) fn entity(value: Value) -> Result<Key> {
+    let bare = match &value {
+        Value::Object(members) if members.len() == 1 && members.contains_key(KEY) => members[KEY].clone(),
+        _ => value,
+    };
+    let text = key_text("key", bare)?.ok_or_else(|| Error::invalid("the entity is missing"))?;
+    Key::parse(&text, None, None)
+}
+
 /// Decodes a key that is bare, or among the members of an object. Each member is offered to `other` first,
 /// which returns true if it has taken it.
 fn key_of<'a>(map: &Map, text: &'a [u8], mut other: impl FnMut(&str, &'a RawValue) -> bool) -> Result<Key> {

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use axum::response::Response;
-use embergrid_base::row::{Parameters, Scalar, tuple};
+use embergrid_base::row::{Parameters, Scalar, WindowsName, tuple};
 use embergrid_service::{RowLookup, SqlQuery, SqlResult, bounded_json::Object};
 use embergrid_types::Result;
 use futures_util::StreamExt;
@@ -31,7 +31,8 @@ pub(super) struct Sql {
     /// The values of the statement's placeholders `:name`.
     #[serde(default)]
     parameters: Parameters,
-    /// Rows that are read first. Each column of the row `NAME` becomes the parameter `NAME_COLUMN`.
+    /// Rows or windows that are read first. Each column or feature of `NAME` becomes the parameter
+    /// `NAME_COLUMN`.
     #[serde(default)]
     lookups: BTreeMap<String, Object<Lookup>>,
 }
@@ -39,19 +40,22 @@ pub(super) struct Sql {
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct Lookup {
+    /// A map, or `MAP.ENTITY` for the windows that it keeps for an entity, such as `clicks.user`.
     map: String,
-    /// A key, or an object of `__key` and `__affinity`.
+    /// A key, or an object of `__key` and `__affinity`. For windows, it is the entity.
     key: Value,
 }
 
 impl Lookup {
-    /// Reads the key by its map's type.
+    /// Reads the key by its map's type. An entity stays a text, which the service reads by its type.
     fn resolve(self, call: &Call, name: String) -> Result<RowLookup> {
-        let key = call
-            .service
-            .open_for_lookup(&call.caller, &self.map)
-            .and_then(|view| decode::key(&view.map, self.key.to_string().as_bytes()))
-            .map_err(|error| error.within_named("lookup", &name))?;
+        let key = if WindowsName::is_meant_by(&self.map) {
+            decode::entity(self.key)
+        } else {
+            let view = call.service.open_for_lookup(&call.caller, &self.map);
+            view.and_then(|view| decode::key(&view.map, self.key.to_string().as_bytes()))
+        };
+        let key = key.map_err(|error| error.within_named("lookup", &name))?;
         Ok(RowLookup { name, map: self.map, key })
     }
 }

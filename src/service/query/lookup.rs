@@ -1,5 +1,5 @@
 //! The lookups of a SQL statement: rows that are read by their keys before it runs, and whose columns become
-//! its parameters.
+//! its parameters. A lookup may also name the windows of an entity, whose features then count as its columns.
 //!
 //! The primary of a row copies only the columns that the statement uses, and no more bytes than the statement
 //! has reserved. If the values are longer, it answers with their size. The statement then reserves that much,
@@ -7,14 +7,21 @@
 
 use std::collections::BTreeSet;
 
-use embergrid_base::row::{Parameter, Parameters, RowRef, Scalar, require_affinity};
+use embergrid_base::row::{
+    Kind, Parameter, Parameters, RowRef, Scalar, WindowsName, entity_key, parse_entity, require_affinity,
+};
 use embergrid_catalog::Map;
+use embergrid_core::query::EntityWindows;
+use embergrid_definitions::expr::StepBudget;
 use embergrid_node::{budget::Reservation, runtime::Grid};
-use embergrid_types::{Error, Key, MapId, PartitionId, Result, check_name, shown_name};
+use embergrid_types::{Error, Key, KeyRef, MapId, PartitionId, Result, Timestamp, check_name, shown_name};
 use futures_util::{TryFutureExt, future::try_join_all};
 use serde::{Deserialize, Serialize};
 
-use super::sql::RowLookup;
+use super::{
+    sql::RowLookup,
+    windows::{PinnedWindows, is_current},
+};
 use crate::{
     access::Caller,
     peers::gather::{PartitionRequest, Parts, gather},
@@ -36,11 +43,18 @@ const PLAIN_VALUE: &str = "this";
 /// A request for some columns of one row.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct ReadColumns {
-    map: MapId,
+    columns: Columns,
+    /// The key of the row, or of the entity's window states.
     key: Key,
-    columns: Vec<String>,
     /// The most bytes of texts, bytes and vectors that the answer may have.
     max_bytes: usize,
+}
+
+/// The values that a request reads.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+enum Columns {
+    OfRow { map: MapId, names: Vec<String> },
+    OfWindows { windows: PinnedWindows, now: Timestamp },
 }
 
 /// The answer to [`ReadColumns`].
@@ -64,17 +78,30 @@ impl PartitionRequest for ReadColumns {
 
 impl ReadColumns {
     fn read(&self, grid: &Grid, partition: PartitionId) -> Result<ColumnValues> {
-        let record = grid.read(partition, self.map, &self.key);
+        match &self.columns {
+            Columns::OfRow { map, names } => self.read_row(grid, partition, *map, names),
+            Columns::OfWindows { windows, now } => self.read_windows(grid, partition, windows, *now),
+        }
+    }
+
+    fn read_row(
+        &self,
+        grid: &Grid,
+        partition: PartitionId,
+        id: MapId,
+        names: &[String],
+    ) -> Result<ColumnValues> {
+        let record = grid.read(partition, id, &self.key);
 
         // The view is taken after the row, so that its schema is at least as new.
         let view = grid.newest_view();
-        let map = view.maps.get(&self.map).ok_or_else(|| no_map(grid, self.map))?;
-        view.check_not_restoring(self.map)?;
+        let map = view.maps.get(&id).ok_or_else(|| no_map(grid, id))?;
+        view.check_not_restoring(id)?;
         let Some(record) = record? else { return Ok(ColumnValues::NoRow) };
 
         // Each value has the parameter that stands for it if it is null.
         let mut values = Vec::new();
-        for name in &self.columns {
+        for name in names {
             values.push(match map.map.schema() {
                 Some(schema) => {
                     let at = schema.require(name)?;
@@ -92,6 +119,34 @@ impl ReadColumns {
         let parameters =
             values.into_iter().map(|(value, null)| if value.is_null() { null } else { value.into() });
         Ok(ColumnValues::Found(parameters.collect()))
+    }
+
+    fn read_windows(
+        &self,
+        grid: &Grid,
+        partition: PartitionId,
+        pinned: &PinnedWindows,
+        now: Timestamp,
+    ) -> Result<ColumnValues> {
+        let windows = pinned.find(&grid.newest_view())?;
+        let tables = grid.window_tables(&windows, partition)?;
+
+        let mut values: Vec<_> = windows.features().map(|feature| Parameter::NullOf(feature.kind)).collect();
+        let mut bytes = 0;
+        windows.read(&tables, &self.key, now, &StepBudget::for_row(), |index, value| {
+            bytes += content_bytes(value);
+            if bytes <= self.max_bytes && !value.is_null() {
+                values[index] = value.into();
+            }
+            Ok(())
+        })?;
+
+        if !is_current(&windows, &grid.newest_view()) {
+            return Err(
+                Error::unavailable("the map was altered while it was read").hint("run the query again")
+            );
+        }
+        Ok(if bytes > self.max_bytes { ColumnValues::TooLong(bytes) } else { ColumnValues::Found(values) })
     }
 }
 
@@ -113,14 +168,15 @@ struct LookedUp {
 }
 
 impl Service {
-    /// Adds the parameters `NAME_COLUMN` of each lookup, as far as they are among the `used` ones. Their
-    /// bytes are taken from `memory`.
+    /// Adds the parameters `NAME_COLUMN` of each lookup, as far as they are among the `used` ones. Windows
+    /// are read as of `now`. The bytes of the values are taken from `memory`.
     pub(super) async fn with_lookups(
         &self,
         caller: &Caller,
         mut parameters: Parameters,
         lookups: &[RowLookup],
         used: &BTreeSet<String>,
+        now: Timestamp,
         memory: &Reservation,
     ) -> Result<Parameters> {
         if lookups.is_empty() {
@@ -131,7 +187,7 @@ impl Service {
         }
 
         let reads = Vec::from_iter(lookups.iter().map(|lookup| {
-            self.look_up(caller, lookup, used, memory)
+            self.look_up(caller, lookup, used, now, memory)
                 .map_err(|error| error.within_named("lookup", &lookup.name))
         }));
         let mut unused = BTreeSet::new();
@@ -162,11 +218,49 @@ impl Service {
     async fn look_up(
         &self,
         caller: &Caller,
+        lookup: &RowLookup,
+        used: &BTreeSet<String>,
+        now: Timestamp,
+        memory: &Reservation,
+    ) -> Result<LookedUp> {
+        check_name("lookup", &lookup.name)?;
+        if WindowsName::is_meant_by(&lookup.map) {
+            self.look_up_windows(caller, lookup, used, now, memory).await
+        } else {
+            self.look_up_row(caller, lookup, used, memory).await
+        }
+    }
+
+    async fn look_up_windows(
+        &self,
+        caller: &Caller,
+        RowLookup { name, map, key }: &RowLookup,
+        used: &BTreeSet<String>,
+        now: Timestamp,
+        memory: &Reservation,
+    ) -> Result<LookedUp> {
+        let all = self.open_windows(caller, &map.parse()?)?;
+        let entity = entity_of(&all, key)?;
+
+        let parameter_of = |feature: &str| format!("{name}_{feature}");
+        let (names, unused): (Vec<_>, Vec<_>) = all
+            .features()
+            .map(|feature| parameter_of(&feature.name))
+            .partition(|parameter| used.contains(parameter));
+        let windows = PinnedWindows::new(&all.only(|feature| used.contains(&parameter_of(&feature.name))));
+
+        // An entity without events has empty windows, so something is always found.
+        let values = self.read_columns(Columns::OfWindows { windows, now }, entity, memory).await?;
+        Ok(LookedUp { values: names.into_iter().zip(values.unwrap_or_default()).collect(), unused })
+    }
+
+    async fn look_up_row(
+        &self,
+        caller: &Caller,
         RowLookup { name, map, key }: &RowLookup,
         used: &BTreeSet<String>,
         memory: &Reservation,
     ) -> Result<LookedUp> {
-        check_name("lookup", name)?;
         let view = self.open_for_lookup(caller, map)?;
         check_key(&view, key)?;
         if let Some(schema) = view.map.schema() {
@@ -188,24 +282,27 @@ impl Service {
             }
         }
 
-        let mut request =
-            ReadColumns { map: view.map.id, key: key.clone(), columns, max_bytes: SHORT_VALUES_BYTES };
-        let values = self.read_columns(&mut request, memory).await?.ok_or_else(|| no_row(&view, key))?;
-        row.values.extend(request.columns.iter().map(|column| parameter_of(column)).zip(values));
+        let parameters: Vec<String> = columns.iter().map(|column| parameter_of(column)).collect();
+        let columns = Columns::OfRow { map: view.map.id, names: columns };
+        let values =
+            self.read_columns(columns, key.clone(), memory).await?.ok_or_else(|| no_row(&view, key))?;
+        row.values.extend(parameters.into_iter().zip(values));
         Ok(row)
     }
 
     /// Asks the row's primary until the request allows enough bytes. Returns `None` if there is no such row.
     async fn read_columns(
         &self,
-        request: &mut ReadColumns,
+        columns: Columns,
+        key: Key,
         memory: &Reservation,
     ) -> Result<Option<Vec<Parameter>>> {
-        let partition = self.grid.partition_of(&request.key);
+        let partition = self.grid.partition_of(&key);
+        let mut request = ReadColumns { columns, key, max_bytes: SHORT_VALUES_BYTES };
         memory.take(COPIES * request.max_bytes)?;
         loop {
             let mut answer = ColumnValues::NoRow;
-            gather(&self.grid, request, [partition], |_, part| answer = part).await?;
+            gather(&self.grid, &request, [partition], |_, part| answer = part).await?;
             match answer {
                 ColumnValues::Found(values) => return Ok(Some(values)),
                 ColumnValues::NoRow => return Ok(None),
@@ -218,6 +315,28 @@ impl Service {
             }
         }
     }
+}
+
+/// The key of the window states that a lookup reads. Its `key` is a value of the entity's type, or the text
+/// of one, for clients that do not know that type.
+fn entity_of(windows: &EntityWindows, key: &Key) -> Result<Key> {
+    let EntityWindows { name, entity_kind, .. } = windows;
+    if key.affinity().is_some() {
+        return Err(Error::invalid("an entity has no affinity").hint("give only its value"));
+    }
+
+    let entity = match (key.payload(), entity_kind) {
+        (KeyRef::Str(text), _) => {
+            entity_key(Scalar::Bytes(&parse_entity(&name.entity, *entity_kind, text)?))?
+        }
+        (value @ KeyRef::I64(_), Kind::I32 | Kind::I64) | (value @ KeyRef::Bytes(_), Kind::Bytes) => {
+            entity_key(value.into())?
+        }
+        _ => None,
+    };
+    entity.ok_or_else(|| {
+        Error::invalid(format!("{key} is not a valid value of `{}`, which is {entity_kind}", name.entity))
+    })
 }
 
 /// The columns of `SELECT *`, without the key.

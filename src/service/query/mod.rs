@@ -29,6 +29,7 @@ mod sql;
 pub mod sql_messages;
 mod statement_cache;
 mod task;
+mod windows;
 
 use std::sync::Arc;
 

@@ -26,7 +26,7 @@ use std::{
 use embergrid_catalog::supervisor::MemoryOwner;
 use embergrid_core::{
     filter::{BatchFilter, Matches},
-    query::{Rows, ScanCursor},
+    query::{Rows, ScanCursor, WindowTable},
     store::{Record, TableScan},
 };
 use embergrid_definitions::expr::{LaneMask, SLICE_STEPS, StepBudget};
@@ -172,6 +172,7 @@ pub(super) async fn read<S: Scanner>(
         last_growth: 0,
         in_scan_order,
         filter: None,
+        window_tables: Vec::new(),
     };
 
     if is_live {
@@ -188,9 +189,19 @@ pub(super) async fn read<S: Scanner>(
 
     let grid = reader.grid.clone();
     let scan = reader.scan.clone();
+    // Unlike a row, a window state does not say under which definition it was written.
+    if scan.scanner.join().is_some() && !scan.is_current(&grid) {
+        return Err(altered());
+    }
+
     let Finished { page, truncated_after } =
         scan.scanner.finish(&grid, pauses_until_us, mem::take(&mut reader.page)).await?;
     Ok((page, reader.progress(truncated_after)?))
+}
+
+/// The error for a page that was read with an outdated definition. The retry compiles the scan again.
+fn altered() -> Error {
+    Error::unavailable("the map was altered while it was read").hint("run the query again")
 }
 
 /// Runs up to [`SLICES_PER_PAGE`] time slices of `work` on a blocking thread. Until `pauses_until_us` on
@@ -247,6 +258,8 @@ struct PageReader<S: Scanner> {
     in_scan_order: bool,
     /// The filter for the present order. It is compiled for the first batch, so a point read needs none.
     filter: Option<BatchFilter>,
+    /// For each join, the window states in the partition of the open split.
+    window_tables: Vec<Vec<WindowTable>>,
 }
 
 /// A split that has been begun.
@@ -333,8 +346,15 @@ impl<S: Scanner> PageReader<S> {
 
     /// Begins the next split. Returns `None` if its candidates must be found among more than `max_rows`.
     fn open_split(&mut self, max_rows: usize, time_slice: &StepBudget) -> Result<Option<OpenSplit>> {
-        // A position is one in scan order. Later partitions would probably not fit into a page either.
         let Split { partition, from } = self.splits[self.finished].clone();
+
+        // A cached cursor has its rows already, but the windows of those rows need the lease too.
+        if let Some(join) = self.scan.scanner.join() {
+            let tables = join.windows().iter().map(|windows| self.grid.window_tables(windows, partition));
+            self.window_tables = tables.collect::<Result<_>>()?;
+        }
+
+        // A position is one in scan order. Later partitions would probably not fit into a page either.
         if let Some(from) = from {
             self.use_scan_order();
             if let Some(rest) = from.cursor.and_then(|id| self.scans.cursors.take(id)) {
@@ -382,7 +402,7 @@ impl<S: Scanner> PageReader<S> {
 
             let spent = if let Some(record) = pass.unsettled.pop() {
                 let steps = StepBudget::for_row();
-                scanner.add(&mut self.page, &record, &steps).map(|_| steps.spent())
+                self.scan.offer(&mut self.page, &self.window_tables, &record, &steps).map(|_| steps.spent())
             } else {
                 let settle = &mut |batch: &Matches<'_>| scanner.add_batch(&mut self.page, batch);
                 filter.next_batch(&mut pass.scan, &mut pass.unsettled, settle)
@@ -454,10 +474,7 @@ impl<S: Scanner> PageReader<S> {
     /// have a later schema than the scanner.
     fn sort(&self, rows: Vec<Record>, time_slice: &StepBudget) -> Result<OpenSplit> {
         if !self.scan.is_current(&self.grid) {
-            // The retry compiles the scan again.
-            return Err(
-                Error::unavailable("the map was altered while it was read").hint("run the query again")
-            );
+            return Err(altered());
         }
 
         time_slice.spend(OPEN_STEPS * rows.len() as u64);
@@ -469,7 +486,9 @@ impl<S: Scanner> PageReader<S> {
     fn add_in_scan_order(&mut self, mut rest: ScanCursor, time_slice: &StepBudget) -> Result<()> {
         while let Some(record) = rest.next() {
             let steps = StepBudget::for_row();
-            self.size = self.scan.scanner.add(&mut self.page, &record, &steps)?;
+            if let Some(size) = self.scan.offer(&mut self.page, &self.window_tables, &record, &steps)? {
+                self.size = size;
+            }
             time_slice.spend(steps.spent());
             if (self.is_full() || time_slice.is_exhausted()) && rest.remaining() > 0 {
                 self.open = Some(OpenSplit::Sorted { after: Some(Key::from_packed(record.key())?), rest });

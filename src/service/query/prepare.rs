@@ -11,7 +11,7 @@ use embergrid_base::row::{Builder, Column, Parameter};
 use embergrid_catalog::{Action, Catalog, supervisor::MemoryOwner};
 use embergrid_core::{
     partition::MapView,
-    query::{Arguments, Batch, Context, Plan, Predictor, explain, model_reference},
+    query::{Arguments, Batch, Context, EntityWindows, Join, Plan, Predictor, explain, model_reference},
     store::Record,
 };
 use embergrid_definitions::expr::{ParsedSelect, Staged};
@@ -23,6 +23,7 @@ use super::{
     scanner::{CompiledScan, Scanner, schema_id},
     select::{SelectScanner, SelectSpec},
     sql::{CALL, RowLookup, SqlQuery},
+    windows::PinnedWindows,
 };
 use crate::{access::Caller, flow_control::offload::offload, service::Service};
 
@@ -47,6 +48,13 @@ impl PreparedScan {
     pub(super) fn is_point_read(&self) -> bool {
         self.scan.access.is_lookup(&self.map.map)
     }
+
+    /// The names of the maps whose rows or windows it reads.
+    pub(super) fn map_names(&self) -> BTreeSet<&str> {
+        let plans = [&*self.scan.scanner.plan].into_iter().chain(&self.outer);
+        let windows = plans.filter_map(Plan::join).flat_map(Join::windows);
+        windows.map(|windows| windows.name.map.as_str()).chain([self.map.map.name.as_str()]).collect()
+    }
 }
 
 /// A `SELECT` between the stages of its compilation. It owns all that it reads, so that another thread can
@@ -58,6 +66,8 @@ struct Compilation {
     catalog: Arc<Catalog>,
     parsed: Arc<ParsedSelect>,
     map: Option<Arc<MapView>>,
+    /// The windows of each join, with all their features.
+    joined: Vec<Arc<EntityWindows>>,
     spec: SelectSpec,
 }
 
@@ -78,7 +88,8 @@ impl Compilation {
             Ok(version.clone())
         };
 
-        let context = Context { map: map.map(|map| &*map.map), bindings, model: &model };
+        let context =
+            Context { map: map.map(|map| &*map.map), bindings, joined: &self.joined, model: &model };
         let compile = |parsed: &ParsedSelect| Plan::compile(parsed, &context, &self.spec.arguments);
         let plan = match compile(self.parsed.subquery.as_deref().unwrap_or(&self.parsed))? {
             Staged::Ready(plan) => plan,
@@ -95,6 +106,13 @@ impl Compilation {
         }
 
         self.spec.models = models.take();
+        if outer.is_some() {
+            // The phases read different features, and each must expand the subquery's `*` to the same columns.
+            self.spec.joined = self.joined.iter().map(|windows| PinnedWindows::new(windows)).collect();
+        } else if let Some(join) = plan.join() {
+            self.spec.joined = join.windows().iter().map(PinnedWindows::new).collect();
+        }
+
         let Compilation { grid, map, spec, .. } = *self;
         Ok(Staged::Ready(match map {
             Some(map) => {
@@ -167,23 +185,28 @@ impl Service {
         map: Option<Arc<MapView>>,
         SqlQuery { statement, parameters, lookups }: SqlQuery,
     ) -> Result<PreparedSelect> {
+        let joined = parsed.joins.iter().map(|join| self.open_windows(caller, &join.windows));
+        let joined = joined.collect::<Result<Vec<_>>>()?;
+
         // The looked-up values count here until the scan reserves the memory of its plan.
         let memory =
             self.grid.budget().reservation(MemoryOwner::Queries, caller.tenant()).with_allowance(FREE_BYTES);
         let catalog = self.grid.catalog();
         let used = used_parameters(&parsed, &lookups, &catalog);
+        let now = self.grid.cluster_time();
         let arguments = Arguments {
-            parameters: self.with_lookups(caller, parameters, &lookups, &used, &memory).await?,
-            now: self.grid.cluster_time(),
+            parameters: self.with_lookups(caller, parameters, &lookups, &used, now, &memory).await?,
+            now,
             began_under: map.as_ref().and_then(|map| schema_id(&map.map)),
             predicted: Vec::new(),
             seed: fastrand::u64(..),
         };
 
         let grid = self.grid.clone();
-        let spec = SelectSpec { statement, arguments, models: Vec::new(), subquery_keys: None };
+        let spec =
+            SelectSpec { statement, arguments, models: Vec::new(), joined: Vec::new(), subquery_keys: None };
         let mut compilation =
-            Box::new(Compilation { catalog, grid, caller: caller.clone(), parsed, map, spec });
+            Box::new(Compilation { catalog, grid, caller: caller.clone(), parsed, map, joined, spec });
 
         loop {
             match offload(SelectScanner::compile_bytes(&compilation.spec), move || compilation.next_stage())

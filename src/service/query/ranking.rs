@@ -9,7 +9,11 @@
 use std::sync::Arc;
 
 use embergrid_api::report::query::QueryKind;
-use embergrid_core::{partition::MapView, query::Plan, store::Record};
+use embergrid_core::{
+    partition::MapView,
+    query::{Join, Plan},
+    store::Record,
+};
 use embergrid_definitions::expr::{Predicate, StepBudget};
 use embergrid_types::{Error, Key, Result};
 
@@ -112,6 +116,10 @@ impl Scanner for Candidates {
 
     fn keys(spec: &SelectSpec) -> Option<&[Key]> {
         SelectScanner::keys(spec)
+    }
+
+    fn join(&self) -> Option<&Join> {
+        self.0.join()
     }
 
     fn is_blocking(&self) -> bool {

@@ -9,13 +9,18 @@ use std::{future::ready, sync::Arc};
 use embergrid_api::report::query::QueryKind;
 use embergrid_base::row::Schema;
 use embergrid_catalog::Map;
-use embergrid_core::{filter::Matches, partition::MapView, query::Access, store::Record};
+use embergrid_core::{
+    filter::Matches,
+    partition::MapView,
+    query::{Access, Join, WindowTable},
+    store::Record,
+};
 use embergrid_definitions::expr::{Expr, LaneMask, Predicate, StepBudget, compiled_bytes};
 use embergrid_node::runtime::Grid;
 use embergrid_types::{Key, MapId, Result, SchemaId};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use super::Scans;
+use super::{Scans, windows};
 use crate::{flow_control::offload::offload, pipeline::no_map, service::Service};
 
 /// Turns rows into pages, at their primary.
@@ -31,11 +36,16 @@ pub(super) trait Scanner: Sized + Send + Sync + 'static {
 
     fn compile(node: LocalNode<'_>, map: &Arc<MapView>, spec: &Self::Spec) -> Result<Self>;
 
-    /// The condition that [`add`](Self::add) applies.
+    /// The condition on the stored rows, which its join or else [`add`](Self::add) applies.
     fn condition(&self) -> Option<&Predicate>;
 
     /// The keys of the only rows to read, if the spec lists them. Otherwise the condition chooses the rows.
     fn keys(_: &Self::Spec) -> Option<&[Key]> {
+        None
+    }
+
+    /// The join through which the stored rows pass before they reach [`add`](Self::add).
+    fn join(&self) -> Option<&Join> {
         None
     }
 
@@ -164,10 +174,31 @@ impl<S: Scanner> CompiledScan<S> {
         CompiledScan { map: map.id, spec, scanner, access, schema: map.schema().cloned() }
     }
 
-    /// Whether the map still exists, and no row that was read so far can have a later schema.
+    /// Offers a stored row to a page, through the scanner's join if it has one. `tables` are those that the
+    /// join reads in the row's partition. Returns the page's new size, unless the join has dropped the row.
+    #[inline]
+    pub(super) fn offer(
+        &self,
+        page: &mut S::Page,
+        tables: &[Vec<WindowTable>],
+        record: &Record,
+        steps: &StepBudget,
+    ) -> Result<Option<PageSize>> {
+        let Some(join) = self.scanner.join() else { return self.scanner.add(page, record, steps).map(Some) };
+        match join.apply(tables, record, steps)? {
+            Some(joined) => self.scanner.add(page, &joined, steps).map(Some),
+            None => Ok(None),
+        }
+    }
+
+    /// Whether the map still exists, and no row or window state that was read so far can have a later
+    /// definition.
     pub(super) fn is_current(&self, grid: &Grid) -> bool {
         let compiled_for = self.schema.as_ref().map(|schema| schema.id());
-        grid.newest_view().maps.get(&self.map).is_some_and(|view| schema_id(&view.map) == compiled_for)
+        let view = grid.newest_view();
+        let joined = self.scanner.join().map(Join::windows).unwrap_or_default();
+        view.maps.get(&self.map).is_some_and(|map| schema_id(&map.map) == compiled_for)
+            && joined.iter().all(|joined| windows::is_current(joined, &view))
     }
 }
 

@@ -15,7 +15,7 @@ use embergrid_api::report::query::QueryKind;
 use embergrid_core::{
     filter::Matches,
     partition::MapView,
-    query::{Arguments, Candidate, Context, Partial, Plan},
+    query::{Arguments, Candidate, Context, Join, Partial, Plan},
     store::Record,
 };
 use embergrid_definitions::expr::{Expr, LaneMask, Predicate, Staged, Statement, StepBudget, compiled_bytes};
@@ -27,6 +27,7 @@ use super::{
     page::{INLINE_STEPS, in_slices},
     pinned::PinnedModel,
     scanner::{Finished, LocalNode, PageSize, Scanner},
+    windows::PinnedWindows,
 };
 
 /// The time for which the rows of one page should keep a model busy, in microseconds. A run cannot be
@@ -42,6 +43,8 @@ pub(super) struct SelectSpec {
     pub(super) statement: String,
     pub(super) arguments: Arguments,
     pub(super) models: Vec<PinnedModel>,
+    /// The windows of each join.
+    pub(super) joined: Vec<PinnedWindows>,
     /// The keys that the statement's subquery has found. Until they are known, the plan is the subquery's.
     pub(super) subquery_keys: Option<Vec<Key>>,
 }
@@ -111,7 +114,11 @@ impl Scanner for SelectScanner {
                 .find(&node.grid.catalog())
         };
 
-        let context = Context { map: Some(&map.map), bindings: &map.bindings, model: &model };
+        let joined = spec.joined.iter().map(|windows| windows.find(&node.grid.newest_view()).map(Arc::new));
+        let joined = joined.collect::<Result<Vec<_>>>()?;
+
+        let context =
+            Context { map: Some(&map.map), bindings: &map.bindings, joined: &joined, model: &model };
         let statement = node.scans.statements.parse(&spec.statement)?;
         let Statement::Select(parsed) = &*statement else { return Err(unlike()) };
         let phase = match &parsed.subquery {
@@ -132,6 +139,10 @@ impl Scanner for SelectScanner {
         spec.subquery_keys.as_deref()
     }
 
+    fn join(&self) -> Option<&Join> {
+        self.plan.join()
+    }
+
     fn is_blocking(&self) -> bool {
         self.plan.is_blocking()
     }
@@ -146,6 +157,7 @@ impl Scanner for SelectScanner {
 
     fn plan_bytes(&self, spec: &SelectSpec) -> usize {
         compiled_bytes(&spec.statement) + Self::compile_bytes(spec) + self.plan.select().parameter_bytes
+            + self.plan.join().map_or(0, Join::bytes)
     }
 
     fn bytes(page: &SelectPage) -> usize {

@@ -6,11 +6,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use embergrid_base::row::{Column, Parameters};
+use embergrid_base::row::{Column, Parameters, WindowsName};
 use embergrid_catalog::Action;
 use embergrid_core::{
     partition::MapView,
-    query::{Batch, Merger, describe, show_tables},
+    query::{Batch, EntityWindows, Merger, describe, show_tables},
 };
 use embergrid_definitions::expr::{Statement, mask_literals};
 use embergrid_types::{Key, Result};
@@ -32,18 +32,19 @@ pub struct SqlQuery {
     pub statement: String,
     /// The values of its placeholders, which the protocol's adapter has [checked](Parameters::check).
     pub parameters: Parameters,
-    /// The rows whose columns are further parameters.
+    /// The rows and windows whose values are further parameters.
     pub lookups: Vec<RowLookup>,
 }
 
-/// A row that gives a statement the parameters `NAME_COLUMN`.
+/// A row that gives a statement the parameters `NAME_COLUMN`, or the windows of an entity that give it
+/// `NAME_FEATURE`.
 #[derive(Clone, Debug)]
 pub struct RowLookup {
     /// The prefix of the parameters.
     pub name: String,
-    /// The map.
+    /// The map, or `MAP.ENTITY` for windows.
     pub map: String,
-    /// The row's key.
+    /// The row's key, or the entity: a value of its type, or the text of one.
     pub key: Key,
 }
 
@@ -87,8 +88,8 @@ impl Prepared {
 
 impl Service {
     /// Runs a statement until its first rows are known. A `SELECT` needs `read` on its map and those of its
-    /// lookups, and `predict` on its models. The result is no snapshot, but each row that exists throughout
-    /// counts once.
+    /// joins and lookups, and `predict` on its models. The result is no snapshot, but each row that exists
+    /// throughout counts once.
     ///
     /// # Errors
     /// `invalid` if the statement does not compile, an expression or a model fails on a row, or the query
@@ -144,8 +145,9 @@ impl Service {
                         (row, rest)
                     }
                     PreparedSelect::Scan(prepared) => {
-                        let statement = &prepared.scan.spec.statement;
-                        caller.note_scan(CALL, &prepared.map.map.name, || mask_literals(statement));
+                        for map in prepared.map_names() {
+                            caller.note_scan(CALL, map, || mask_literals(&prepared.scan.spec.statement));
+                        }
                         merge::start(self, caller, prepared).await?
                     }
                 };
@@ -189,6 +191,11 @@ impl Service {
     /// `denied` without the grant `read`; `not_found` without the map.
     pub fn open_for_lookup(&self, caller: &Caller, name: &str) -> Result<Arc<MapView>> {
         self.open(caller, name, Action::Read)
+    }
+
+    /// The windows of a join or a lookup, if the caller may read their map.
+    pub(super) fn open_windows(&self, caller: &Caller, name: &WindowsName) -> Result<Arc<EntityWindows>> {
+        self.open(caller, &name.map, Action::Read)?.entity_windows(&name.entity)
     }
 
     fn open<'n>(

@@ -86,7 +86,7 @@ pub fn read(text: &str) {
     ] {
         if let Ok(Statement::Select(parsed)) = Statement::parse(text) {
             let context =
-                SelectContext { began_under: Some(SCHEMA.id()), models: &AnyModel, predicted: &[], seed: 0 };
+                SelectContext { began_under: Some(SCHEMA.id()), models: &AnyModel, predicted: &[], seed: 0, joined: &[] };
             let _ = Select::compile(&parsed, &scope.with_parameters(&parameters), &context);
         }
     }

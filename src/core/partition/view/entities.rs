@@ -5,11 +5,14 @@
 //! merchant. Each *section* of such windows is named by its entity, and several sections may have the same
 //! one.
 
-use embergrid_base::row::Kind;
+use std::sync::Arc;
+
+use embergrid_base::row::{Kind, WindowsName};
 use embergrid_definitions::enrich::Section;
 use embergrid_types::{Error, Result, shown_name};
 
 use super::MapView;
+use crate::query::EntityWindows;
 
 impl MapView {
     /// The names of the entities of its context windows, each once.
@@ -51,6 +54,31 @@ impl MapView {
             .filter(|(index, column)| features.contains(index) && !column.is_internal())
             .map(|(_, column)| column.name.as_str())
             .collect()
+    }
+
+    /// The windows of one entity, as queries read them. They are compiled once for all queries.
+    ///
+    /// # Errors
+    /// `invalid` if the map has no windows of that entity.
+    pub fn entity_windows(&self, entity: &str) -> Result<Arc<EntityWindows>> {
+        let compile = |entity: &str| {
+            let name = WindowsName { map: self.map.name.clone(), entity: entity.to_owned() };
+            EntityWindows::compile(&self.map, &name).map(Arc::new)
+        };
+        let all = self.entity_windows.get_or_init(|| {
+            self.map
+                .shape()
+                .readable_entities()
+                .into_iter()
+                .filter_map(|entity| compile(entity).ok())
+                .collect()
+        });
+
+        match all.iter().find(|windows| windows.name.entity == entity) {
+            Some(windows) => Ok(windows.clone()),
+            // This fails, and says which windows there are.
+            None => compile(entity),
+        }
     }
 
     /// The sections of windows over an entity.

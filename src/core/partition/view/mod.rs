@@ -27,7 +27,7 @@ pub(super) mod update_job;
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::Bound::{Excluded, Unbounded},
-    sync::Arc,
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
@@ -49,7 +49,10 @@ use self::{
     sources::SplitView,
     update_job::{UpdateJob, UpdatePlan},
 };
-use crate::binding::{Compiled, Decider, compile_all};
+use crate::{
+    binding::{Compiled, Decider, compile_all},
+    query::EntityWindows,
+};
 
 /// The maps and compiled bindings of one catalog version, shared by all partitions of a node.
 #[derive(Clone, Debug, Default)]
@@ -154,6 +157,8 @@ pub struct MapView {
     pub redefined: Vec<usize>,
     /// Its [column of the event time](Map::time_column).
     pub(crate) time_column: Option<usize>,
+    /// The windows of each entity as queries read them, once one has asked for any.
+    entity_windows: OnceLock<Vec<Arc<EntityWindows>>>,
     /// The definitions that this view was compiled from.
     dependencies: Dependencies,
 }
@@ -195,6 +200,7 @@ impl MapView {
             added_features: Vec::new(),
             redefined: map.schema().into_iter().flat_map(|schema| schema.redefined()).collect(),
             retired: retired_columns(catalog, map),
+            entity_windows: OnceLock::new(),
             dependencies: Dependencies::of(catalog, map)?,
         };
 

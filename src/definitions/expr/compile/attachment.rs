@@ -32,6 +32,8 @@ pub(super) struct StatementState<'a> {
     pub(super) qualifier: Option<&'a str>,
     /// The attachments found so far. [`Node::Attached`] holds an index into them.
     pub(super) attachments: RefCell<Vec<Attachment>>,
+    /// The joined features found so far: see [`Select::joined`](crate::expr::Select::joined).
+    pub(super) joined: RefCell<Vec<usize>>,
     /// The first call of `predict` that reads no column and has no value yet. Compilation stops at that call.
     pub(super) unattached: RefCell<Option<(CallSite, Prediction)>>,
 }
@@ -66,7 +68,7 @@ impl StatementState<'_> {
 }
 
 impl Compiler<'_> {
-    /// Compiles a name with dots: `map.column`, `__model.BINDING` or `map.__model.BINDING`.
+    /// Compiles a name with dots: `map.column`, `join.feature`, `__model.BINDING` or `map.__model.BINDING`.
     pub(super) fn qualified(&self, names: &[Ident], depth: usize) -> Result<Typed> {
         let at = names.first().map(|name| position(name.span.start)).unwrap_or_default();
         let Some(statement) = self.statement else {
@@ -74,10 +76,7 @@ impl Compiler<'_> {
                 .hint("name a column without its map; one with a dot needs double quotes"));
         };
 
-        let qualifier = match self.subquery.get() {
-            Some(subquery) => subquery.qualifier,
-            None => statement.qualifier,
-        };
+        let qualifier = self.qualifier(statement);
         let is_map = |name: &Ident| qualifier == Some(&name.value);
 
         // `__model.BINDING` is resolved as one name, because a subquery may have a column of that name.
@@ -88,6 +87,9 @@ impl Compiler<'_> {
             [model, binding] if model.value == MODEL => self.name(&version_name(model, binding), depth),
             [map, model, binding] if is_map(map) && model.value == MODEL => {
                 self.name(&version_name(model, binding), depth)
+            }
+            [join, feature] if self.sees_feature(statement, |seen| seen.qualifier == join.value) => {
+                self.joined_name(statement, Some(&join.value), feature, depth)
             }
             [map, column] if is_map(map) => self.name(column, depth),
             _ => {
@@ -220,7 +222,7 @@ impl Compiler<'_> {
         for name in names {
             let typed = match named.get(name.as_str()) {
                 Some(tree) => self.expr(tree, depth)?,
-                None => self.implicit_feature(&name, statement.context.began_under, depth)?,
+                None => self.implicit_feature(statement, &name, depth)?,
             };
             if typed.0.any(|node| matches!(node, Node::Attached(_))) {
                 return Err(Error::invalid(format!(
@@ -235,20 +237,13 @@ impl Compiler<'_> {
         Ok(features)
     }
 
-    /// Compiles the column or the parameter with a feature's name. Columns that are newer than the schema
-    /// `began_under` are ignored, so that a running query keeps its meaning when the map gains columns.
-    fn implicit_feature(&self, name: &str, began_under: Option<SchemaId>, depth: usize) -> Result<Typed> {
-        let is_column = match self.subquery.get() {
-            Some(subquery) => subquery.names().any(|column| column == name),
-            None => {
-                let column = self.scope.schema.and_then(|schema| schema.named(name));
-                self.scope.key_name == Some(name)
-                    || column.is_some_and(|column| Some(column.since()) <= began_under)
-            }
-        };
+    /// Compiles the column, the joined feature or the parameter with a feature's name.
+    fn implicit_feature(&self, statement: &StatementState<'_>, name: &str, depth: usize) -> Result<Typed> {
+        let is_column =
+            self.has_column(statement, name) || self.sees_feature(statement, |feature| feature.name == name);
 
         match (is_column, self.scope.parameters.get(name)) {
-            (true, None) => self.name(&Ident::new(name), depth),
+            (true, None) => self.unqualified(&Ident::new(name), depth),
             (false, Some(parameter)) => self.parameter(parameter),
             (true, Some(_)) => {
                 Err(Error::invalid(format!("the feature `{name}` is both a column and a parameter"))

@@ -15,6 +15,7 @@ mod condition;
 mod date;
 mod fields;
 mod interval;
+mod join;
 mod json;
 mod operand;
 mod parameter;
@@ -160,7 +161,7 @@ impl<'a> Compiler<'a> {
             Expr::Nested(inner) => self.expr(inner, depth),
             Expr::Identifier(name) => match self.alias(name, depth) {
                 Some(aliased) => aliased,
-                None => self.name(name, depth),
+                None => self.unqualified(name, depth),
             },
             Expr::Value(literal) => match self.placeholder(tree)? {
                 Some(parameter) => {

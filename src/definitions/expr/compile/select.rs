@@ -21,7 +21,8 @@ use super::{
     subquery::{self, Filters, Subquery},
 };
 use crate::expr::{
-    Direction, Expr, Grouping, ParsedSelect, Predicate, Prediction, Scope, Select, SelectContext, Staged,
+    Direction, Expr, Grouping, JoinedFeature, ParsedSelect, Predicate, Prediction, Scope, Select,
+    SelectContext, Staged,
     function::Function,
     node::Node,
     statement::{GroupBy, Item, OrderBy, Term},
@@ -41,7 +42,7 @@ pub(in crate::expr) fn select(
     let qualifier = parsed.subquery.as_deref().unwrap_or(parsed).qualifier();
     let attachments = RefCell::default();
     let unattached = RefCell::default();
-    let state = StatementState { context, qualifier, attachments, unattached };
+    let state = StatementState { context, qualifier, attachments, joined: RefCell::default(), unattached };
     let compiled = clauses(parsed, scope, &state);
 
     // Such a call has ended the compilation with an error that is not meant for the user.
@@ -57,13 +58,15 @@ fn clauses(parsed: &ParsedSelect, scope: &Scope<'_>, state: &StatementState<'_>)
     // Only a statement with `FROM` has a qualifier, and names that `*` can stand for.
     let map_names =
         if state.qualifier.is_some() { map_names(scope, state.context.began_under) } else { Vec::new() };
-    let subquery = Subquery::of(parsed, &map_names)?;
+    let subquery = Subquery::of(parsed, &map_names, state)?;
     let subquery_aliases = subquery.as_ref().map(Subquery::aliases);
     let names = match &subquery {
         Some(subquery) => subquery.names().collect(),
         None => map_names.clone(),
     };
-    let list = select_list(&parsed.items, &names, parsed.qualifier())?;
+    let features = Vec::from_iter(state.features(subquery.is_some()).map(|(_, feature)| feature));
+    let list = select_list(&parsed.items, &names, parsed.qualifier(), &features)?;
+    let names = Vec::from_iter(names.into_iter().chain(features.iter().map(|feature| feature.name)));
     let aliases = Aliases::new(&list, &names);
 
     // `WHERE` sees neither aggregates nor aliases.
@@ -80,6 +83,7 @@ fn clauses(parsed: &ParsedSelect, scope: &Scope<'_>, state: &StatementState<'_>)
         }
     };
     let filter_attachments = state.attachments.borrow().len();
+    let filter_features = state.joined.borrow().len();
 
     // The select list may contain aggregates. Their slots follow those of the keys, so the keys are counted
     // first.
@@ -88,9 +92,11 @@ fn clauses(parsed: &ParsedSelect, scope: &Scope<'_>, state: &StatementState<'_>)
     compiler.aggregates.set(Some(&aggregates));
     let outputs = each(&list, |(_, term)| compiler.term(term))?;
 
-    // The select list of a subquery is only checked, so a model that only the list calls must not run.
+    // The select list of a subquery is only checked, so the first phase computes no prediction and no
+    // feature that only the list reads.
     if parsed.is_subquery {
         state.attachments.borrow_mut().truncate(filter_attachments);
+        state.joined.borrow_mut().truncate(filter_features);
     }
 
     // `HAVING` and `ORDER BY` may also use the aliases of the select list.
@@ -120,15 +126,23 @@ fn clauses(parsed: &ParsedSelect, scope: &Scope<'_>, state: &StatementState<'_>)
         order = compiler.subquery_order(subquery, aliases)?;
     }
 
+    let joined = state.joined.take();
+    let (filter, joined_filter) = match filters.before_models {
+        Some(filter) if !joined.is_empty() => compiler.split_at_join(&filter),
+        filter => (filter, None),
+    };
+
     let select = Select {
         has_distinct_groups: parsed.is_distinct && !keys.is_empty(),
         offset: compiler.row_count(parsed.offset.as_ref(), "OFFSET")?.unwrap_or(0),
         limit: compiler.row_count(parsed.limit.as_ref(), "LIMIT")?,
         attachments: state.attachments.take(),
+        joined,
         parameter_bytes: compiler.parameter_bytes.get(),
         outputs: unique_names(&list).zip(outputs).map(|(name, expr)| (column(name, &expr), expr)).collect(),
         grouping: None,
-        filter: filters.before_models,
+        filter,
+        joined_filter,
         scored_filter: filters.after_models,
         order,
     };
@@ -230,20 +244,41 @@ pub(super) fn select_list<'a>(
     items: &'a [Item],
     map_names: &[&'a str],
     qualifier: Option<&str>,
+    joined: &[JoinedFeature<'a>],
 ) -> Result<Vec<(&'a str, Term)>> {
-    let identifier =
-        |name: &str| Term { tree: Arc::new(ast::Expr::Identifier(Ident::new(name))), text: name.into() };
+    // A name is qualified only if it would be ambiguous, so that its text equals what a user would write.
+    let term_of = |source: &str, name: &str| {
+        let features = joined.iter().filter(|feature| feature.name == name).count();
+        if features > 1 || (features == 1 && map_names.iter().any(|column| *column == name)) {
+            let tree = ast::Expr::CompoundIdentifier(vec![Ident::new(source), Ident::new(name)]);
+            return Term { tree: Arc::new(tree), text: format!("{source}.{name}").into() };
+        }
+        Term { tree: Arc::new(ast::Expr::Identifier(Ident::new(name))), text: name.into() }
+    };
+
     let mut list = Vec::new();
     for item in items {
         match item {
             Item::Named(name, term) => list.push((name.as_str(), term.clone())),
-            Item::Wildcard(_) if qualifier.is_none() => return Err(Error::invalid("`*` needs a FROM")),
-            Item::Wildcard(Some(other)) if Some(other.as_str()) != qualifier => {
-                return Err(
-                    Error::invalid(format!("there is no `{}.*`", shown_name(other))).hint("write `*`")
-                );
+            Item::Wildcard(wanted) => {
+                let map = qualifier.ok_or_else(|| Error::invalid("`*` needs a FROM"))?;
+                let columns = map_names.iter().map(|name| (map, *name));
+                let features = joined.iter().map(|feature| (feature.qualifier, feature.name));
+
+                let listed = list.len();
+                for (source, name) in columns.chain(features) {
+                    if wanted.as_deref().is_none_or(|wanted| wanted == source) {
+                        list.push((name, term_of(source, name)));
+                    }
+                }
+                if let Some(other) = wanted
+                    && list.len() == listed
+                {
+                    return Err(
+                        Error::invalid(format!("there is no `{}.*`", shown_name(other))).hint("write `*`")
+                    );
+                }
             }
-            Item::Wildcard(_) => list.extend(map_names.iter().map(|name| (*name, identifier(name)))),
         }
         if list.len() > MAX_OPERATIONS {
             return Err(Error::invalid(format!("the result has more than {MAX_OPERATIONS} columns")));
@@ -284,7 +319,7 @@ fn column(name: String, expr: &Expr) -> Column {
 /// Rewrites an expression on rows as one on groups, which reads the `keys` from their slots.
 ///
 /// It fails if the expression reads the row outside of the keys. The error is the name of such a column, or
-/// `None` for another value of the row, such as a prediction.
+/// `None` for another value of the row, such as a prediction or a joined feature.
 fn over_groups<'s>(
     expr: &Expr,
     keys: &[Expr],
@@ -302,7 +337,8 @@ fn over_groups<'s>(
     let mut ungrouped = None;
     node.walk(&mut |node| match node {
         Node::Column(column) => {
-            ungrouped = Some(scope.schema.map(|schema| schema.columns()[*column].name.as_str()));
+            let column = scope.schema.and_then(|schema| schema.columns().get(*column));
+            ungrouped = Some(column.map(|column| column.name.as_str()));
         }
         Node::Key { .. } => ungrouped = Some(scope.key_name.or(Some("__key"))),
         Node::This => ungrouped = Some(Some("this")),
@@ -338,7 +374,7 @@ fn replace_keys(node: &mut Node, keys: &[Expr]) {
 /// The select list, as `GROUP BY`, `HAVING` and `ORDER BY` refer to it.
 pub(super) struct Aliases<'a> {
     list: &'a [(&'a str, Term)],
-    /// The names of the map's key and columns, which shadow aliases.
+    /// The names of the map's key and columns, and of the joined features. They shadow aliases.
     map_names: &'a [&'a str],
     /// The number of references so far, which [`MAX_REFERENCES`] limits.
     references: Cell<usize>,

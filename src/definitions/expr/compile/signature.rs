@@ -213,7 +213,10 @@ fn sum_type((term, input): &Typed, schema: Option<&Schema>) -> Type {
 /// conditions do not count, so that `sum(CASE ..) / count(*)` is a rate with a fraction, as in DuckDB.
 fn has_32_bits(node: &Node, schema: Option<&Schema>) -> bool {
     match node {
-        Node::Column(column) => schema.is_some_and(|schema| schema.columns()[*column].kind == Kind::I32),
+        // A joined feature is not in the schema, and never has 32 bits.
+        Node::Column(column) => schema
+            .and_then(|schema| schema.columns().get(*column))
+            .is_some_and(|column| column.kind == Kind::I32),
         Node::Constant(Value::Int(number)) => i32::try_from(*number).is_ok(),
         Node::Call { function: Function::Cast { from, to: Target::Int { max, .. }, .. }, .. } => {
             *from != Type::Bool && i32::try_from(*max).is_ok()

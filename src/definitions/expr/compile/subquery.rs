@@ -35,9 +35,9 @@ const MAX_EXPANDED_BYTES: usize = 256 << 10;
 pub(super) struct Subquery<'a> {
     parsed: &'a ParsedSelect,
     /// The name that qualifies its columns in the outer statement.
-    pub(super) qualifier: Option<&'a str>,
-    /// The names of the map's key and columns.
-    map_names: &'a [&'a str],
+    qualifier: Option<&'a str>,
+    /// The names that it sees itself: the map's key and columns, and the features that it joins.
+    input_names: Vec<&'a str>,
     /// Its select list, with `*` expanded.
     list: Vec<(&'a str, Term)>,
     /// The names of the elements of `list`, made unique.
@@ -48,13 +48,20 @@ pub(super) struct Subquery<'a> {
 
 impl<'a> Subquery<'a> {
     /// The subquery that `outer` reads; `None` if it reads a map.
-    pub(super) fn of(outer: &'a ParsedSelect, map_names: &'a [&'a str]) -> Result<Option<Self>> {
+    pub(super) fn of(
+        outer: &'a ParsedSelect,
+        map_names: &[&'a str],
+        state: &StatementState<'a>,
+    ) -> Result<Option<Self>> {
         let Some(parsed) = outer.subquery.as_deref() else { return Ok(None) };
 
-        let list = select_list(&parsed.items, map_names, parsed.qualifier())?;
+        let features = Vec::from_iter(state.features(false).map(|(_, feature)| feature));
+        let input_names =
+            map_names.iter().copied().chain(features.iter().map(|feature| feature.name)).collect();
+        let list = select_list(&parsed.items, map_names, parsed.qualifier(), &features)?;
         let names = unique_names(&list).collect();
         let qualifier = outer.qualifier();
-        Ok(Some(Subquery { parsed, qualifier, map_names, list, names, expanded_bytes: Cell::new(0) }))
+        Ok(Some(Subquery { parsed, qualifier, input_names, list, names, expanded_bytes: Cell::new(0) }))
     }
 
     /// The names of its columns.
@@ -64,7 +71,7 @@ impl<'a> Subquery<'a> {
 
     /// Its select list, as its own `ORDER BY` refers to it.
     pub(super) fn aliases(&self) -> Aliases<'_> {
-        Aliases::new(&self.list, self.map_names)
+        Aliases::new(&self.list, &self.input_names)
     }
 
     /// The expression of a column.
@@ -119,6 +126,14 @@ pub(super) struct Filters {
 }
 
 impl<'a> Compiler<'a> {
+    /// The name that qualifies the columns which the expression at hand sees.
+    pub(super) fn qualifier<'s>(&'s self, statement: &StatementState<'s>) -> Option<&'s str> {
+        match self.subquery.get() {
+            Some(subquery) => subquery.qualifier,
+            None => statement.qualifier,
+        }
+    }
+
     /// Compiles a name in the outer statement.
     pub(super) fn subquery_column(
         &self,

@@ -133,11 +133,11 @@ fn a_latest_map_gains_columns_and_silence_with_the_next_event() {
     map.pay("a1", 0);
     map.pay("b1", 0);
     assert_eq!([map.card("a"), map.card("b")], ["none", "0:"]);
-    map.apply(payments(&(rolling(&[COUNT]) + &LATEST.replace("'risk'", "'n'"))));
+    map.apply(payments(&(rolling(&[COUNT]) + LATEST)));
     map.pass_until(2_000);
     assert_eq!(map.card("b"), "0: null null null");
     map.pay("b2", 2_000);
-    assert_eq!(map.card("b"), "2000: 1 1 false");
+    assert_eq!(map.card("b"), "2000: 1 null false");
 
     map.apply(Command::delete("map", "newest"));
     assert_eq!(map.pay("b3", 2_000), ["b3 n=2"]);

@@ -59,9 +59,12 @@ public final class Sql {
      * Sql sameCountry = Sql.of("SELECT id FROM payments WHERE country = :user_country").lookup("user", "users", Key.of(17));
      * }</pre>
      *
+     * <p>With {@code MAP.ENTITY} in place of the map, as in {@code lookup("user", "clicks.user", Key.of("ann"))}, the node reads the
+     * windows of that entity as of now, and each feature becomes a parameter.
+     *
      * @param name the prefix of the parameters
-     * @param map the map of the row
-     * @param key its key
+     * @param map the map of the row, or {@code MAP.ENTITY} for windows
+     * @param key its key, or the entity
      * @return the new SQL, which only {@link EmbergridClient} takes
      */
     public Sql lookup(String name, String map, Key key) {
