@@ -273,6 +273,12 @@ mutants! {
     RejectsAdmittedEvents,
     /// Rule 30: an event is appended when its scores come, before earlier ones of its entity.
     EventsOvertake,
+    /// Rule 118: an event reads its features before the earlier ones of its entity are decided.
+    ReadsBeforeDecisions,
+    /// Rule 118: an event is folded as it was admitted, without its scores and decisions.
+    FoldsUndecidedEvents,
+    /// Rule 118: a job counts the scores that came after their events were stored.
+    CountsLateScores,
     /// Rule 31: a sequence keeps only its newest events, and none of those that a late event reads.
     SequencesIgnoreLateness,
     /// Rule 33: a window state is dropped though its entity is not idle.

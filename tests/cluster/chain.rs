@@ -38,7 +38,7 @@ outputs = { urgency = "prediction" }
 "#;
 
 /// A LightGBM model whose trees each give one value if the first input is above 0.5, and another if not.
-fn stumps(
+pub(crate) fn stumps(
     (name, version): (&str, usize),
     objective: &str,
     (feature, width): (&str, usize),

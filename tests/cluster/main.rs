@@ -23,6 +23,7 @@ mod drift;
 mod durability;
 mod explain;
 mod failover;
+mod feedback;
 mod forwarding;
 mod group_commit;
 mod grpc;

@@ -55,7 +55,7 @@ const LINKS: [(&str, u64); 7] = [
 ];
 
 /// The same where clients write events.
-pub(crate) const ROLLING: [(&str, u64); 14] = [
+pub(crate) const ROLLING: [(&str, u64); 15] = [
     ("promotions", 250),
     ("handed_over", 400),
     ("fills", 1_000),
@@ -64,6 +64,7 @@ pub(crate) const ROLLING: [(&str, u64); 14] = [
     ("scored_late", 5_000),
     ("payments", 50_000),
     ("too_late", 4_000),
+    ("after_declines", 10_000),
     ("feature_reads", 8_000),
     ("idle_dropped", 1_000),
     ("backfills", 300),

@@ -183,7 +183,7 @@ pub(crate) fn binding(map: &str, on_deadline: &str) -> BindingFile {
 }
 
 /// A binding with rules. An amount of 0 is approved whatever its score.
-fn deciding(map: &str, on_deadline: &str) -> BindingFile {
+pub(crate) fn deciding(map: &str, on_deadline: &str) -> BindingFile {
     let rule = |name: &str, when: &str, then: &str| RuleSpec {
         name: name.into(),
         when: when.into(),

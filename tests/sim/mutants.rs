@@ -211,7 +211,7 @@ fn plans_for(mutant: Mutant) -> fn(u64) -> Plan {
     if (97..=100).any(breaks) {
         return connectors;
     }
-    if breaks(101) {
+    if breaks(101) || breaks(118) {
         return rolling;
     }
     if breaks(90) || breaks(102) {

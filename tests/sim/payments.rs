@@ -26,20 +26,42 @@ pub(crate) const N: usize = 3;
 pub(crate) const PAD: i64 = 8;
 pub(crate) const NO_TIP: i64 = 9;
 
-/// A rolling feature over the tips of a card's payments.
+/// A rolling feature over a card's payments.
 pub(crate) struct Feature {
     pub(crate) name: &'static str,
     /// None counts the payments, with a tip or without.
     pub(crate) aggregate: Option<&'static str>,
     pub(crate) window_ms: i64,
     pub(crate) only_small: bool,
+    pub(crate) of: Input,
+}
+
+/// The value that a feature aggregates.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Input {
+    Tip,
+    Risk,
+    /// 1 for a payment that was declined, and else 0.
+    Declined,
+}
+
+impl Input {
+    /// The value as a schema file has it after `of =`.
+    fn definition(self) -> &'static str {
+        match self {
+            Input::Tip => "'tip'",
+            Input::Risk => "'risk'",
+            Input::Declined => r#""decision = 'decline'""#,
+        }
+    }
 }
 
 const fn feature(name: &'static str, aggregate: Option<&'static str>, window_ms: i64) -> Feature {
-    Feature { name, aggregate, window_ms, only_small: false }
+    Feature { name, aggregate, window_ms, only_small: false, of: Input::Tip }
 }
 
-/// The map is created with the features of the first stage. The others are added during a run.
+/// The map is created with the features of the first stage. The others are added during a run. From the last
+/// one on, the events of a card wait for each other's decisions (rule 118).
 pub(crate) const STAGES: [&[Feature]; 3] = [
     &[
         feature("recent", None, 200),
@@ -68,22 +90,49 @@ pub(crate) const STAGES: [&[Feature]; 3] = [
         feature("all_total", Some("sum"), 4_000),
         feature("all_kinds", Some("distinct"), 1_000),
         feature("all_generous", Some("quantile"), 2_000),
+        Feature { of: Input::Declined, ..feature("declines", Some("sum"), 1_000) },
+        Feature { of: Input::Risk, ..feature("risks", Some("sum"), 2_000) },
+        Feature { of: Input::Risk, only_small: true, ..feature("last_risk", Some("last"), 500) },
     ],
 ];
 
-/// What a client writes.
+/// What a client writes, and the answer once an oracle has seen it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Payment {
     pub(crate) amount: i64,
     pub(crate) card: i64,
     pub(crate) time: i64,
     pub(crate) tip: Option<i64>,
+    pub(crate) answer: Option<Answer>,
+}
+
+/// The score and the decision that the first write of a payment has stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Answer {
+    risk: Option<i64>,
+    is_declined: bool,
+}
+
+impl Answer {
+    pub(crate) fn of(row: RowRef<'_>) -> Self {
+        let decision = row.value(row.schema().column("decision").unwrap());
+        let risk = number(row, "risk").map(|risk| risk as i64);
+        Answer { risk, is_declined: decision == Scalar::Str("decline") }
+    }
 }
 
 impl Payment {
+    pub(crate) fn value(&self, input: Input) -> Option<i64> {
+        match input {
+            Input::Tip => self.tip,
+            Input::Risk => self.answer?.risk,
+            Input::Declined => Some(self.answer?.is_declined.into()),
+        }
+    }
+
     pub(crate) fn of(row: RowRef<'_>) -> Self {
         let [amount, card, time] = [0, 1, 2].map(|column| row.i64(column).unwrap());
-        Payment { amount, card, time, tip: row.i64(3) }
+        Payment { amount, card, time, tip: row.i64(3), answer: None }
     }
 
     pub(crate) fn pack(&self, schema: &Schema) -> Vec<u8> {
@@ -98,7 +147,7 @@ impl Payment {
 
 /// The map and its binding. The model reads a feature, so it cannot take a row that is too late to have any.
 pub(crate) fn birth() -> [Command; 2] {
-    let mut binding = grid::binding(MAP, "store_unscored");
+    let mut binding = grid::deciding(MAP, "store_unscored");
     binding.spec.features = [("amount".to_owned(), "amount + earlier".to_owned())].into();
     [define(1), Command::apply_binding(&binding)]
 }
@@ -110,8 +159,8 @@ pub(crate) fn model_input(row: RowRef<'_>) -> Option<i64> {
 
 /// Defines the map with the features of so many stages.
 pub(crate) fn define(stages: usize) -> Command {
-    let entry = |Feature { name, aggregate, window_ms, only_small }: &Feature| {
-        let aggregate = aggregate.map_or("'count'".into(), definition);
+    let entry = |Feature { name, aggregate, window_ms, only_small, of }: &Feature| {
+        let aggregate = aggregate.map_or("'count'".into(), |aggregate| definition(aggregate, *of));
         let condition = if *only_small { format!(", where = 'amount < {SMALL}'") } else { String::new() };
         format!("{{ name = '{name}', agg = {aggregate}, over = '{window_ms}ms'{condition} }},")
     };
@@ -127,7 +176,11 @@ pub(crate) fn define(stages: usize) -> Command {
             {{ name = 'time', type = 'timestamp' }},
             {{ name = 'tip', type = 'i64', nullable = true }},
         ]
-        scores = [{{ name = 'risk', type = 'f32' }}]
+        scores = [
+            {{ name = 'risk', type = 'f32' }},
+            {{ name = 'decision', type = 'str' }},
+            {{ name = 'rule', type = 'str' }},
+        ]
         [rolling]
         entity = 'card'
         time = 'time'
@@ -140,7 +193,7 @@ pub(crate) fn define(stages: usize) -> Command {
 }
 
 /// An aggregate with its arguments, as a schema file has it after `agg =`.
-fn definition(aggregate: &str) -> String {
+fn definition(aggregate: &str, of: Input) -> String {
     let sequence = format!("'sequence', of = ['tip', 'amount % {PAD}'], n = {N}");
     match aggregate {
         "sequence" => sequence,
@@ -149,7 +202,7 @@ fn definition(aggregate: &str) -> String {
         _ if let Some(plain) = aggregate.strip_prefix("decayed ") => {
             format!("'{plain}', of = 'tip', half_life = '{HALF_LIFE_MS}ms'")
         }
-        _ => format!("'{aggregate}', of = 'tip'"),
+        _ => format!("'{aggregate}', of = {}", of.definition()),
     }
 }
 

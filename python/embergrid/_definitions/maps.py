@@ -222,7 +222,7 @@ class MapSpec(Spec):
         columns: The columns that clients write. A map without columns is a set of keys.
         computed: The columns that Embergrid computes from other columns.
         scores: The columns that bindings write. Leaving out an existing score column does not remove it. A binding adds
-            the columns that it needs.
+            the columns that it needs, but you must list those that a rolling feature or a computed column reads.
         ttl: The time after a put at which the row expires.
         max_idle: A row expires if it is neither read nor written for this long.
         max_memory: The limit of the map's rows and windows in the whole cluster, such as `"2 GiB"`.

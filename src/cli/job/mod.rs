@@ -128,7 +128,9 @@ pub(super) fn text(job: &report::Job) -> String {
     };
     let kept = match job.kept_for_decisions {
         None => String::new(),
-        Some(rows) => format!(", {} not rescored because they have a decision", count(rows)),
+        Some(rows) => {
+            format!(", {} not rescored because a decision or a window has used their score", count(rows))
+        }
     };
     // Corrections that the windows have not counted: they keep the old values until a rebuild.
     let uncounted = match job.uncounted_rows {

@@ -14,12 +14,15 @@ use embergrid_catalog::{Binding, Catalog, Command, Map, RolloutChange, RolloutCo
 use embergrid_types::{Error, Result};
 
 use super::{
-    Compiled, Decider, RolloutLabel, TrafficSplit, chain, compile, reasons, rollback, unstored, vectors,
+    Compiled, Decider, RolloutLabel, TrafficSplit, chain, compile, feedback, reasons, rollback, unstored,
+    vectors,
 };
 
 /// Compiles the bindings of one map that have a model, in topological order: each follows those whose scores
 /// it reads.
 pub fn compile_all(catalog: &Catalog, map: &Map) -> Result<Vec<Arc<Compiled>>> {
+    feedback::check_awaited(catalog, map)?;
+
     let mut bindings = Vec::new();
     for binding in catalog.bindings_of(map.id) {
         if let Some(compiled) = compile_one(catalog, binding)? {

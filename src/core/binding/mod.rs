@@ -25,6 +25,7 @@ mod decider;
 mod draft;
 mod explained;
 mod features;
+mod feedback;
 mod former;
 mod gather;
 mod observe;

@@ -223,9 +223,9 @@ pub(crate) struct Scoring {
 }
 
 impl Scoring {
-    /// Whether a row keeps its scores, because a decision rests on them.
+    /// Whether a row keeps its scores, because a decision rests on them or windows count them.
     fn keeps_scores(&self, map: &MapView, row: &Record) -> bool {
-        !self.includes_decided && map.is_behind_decision(&self.binding, row)
+        !self.includes_decided && map.has_fixed_scores(&self.binding, row)
     }
 
     /// Returns the amendment that stores scores, each given with its column, in a row. The row's version and
@@ -263,6 +263,7 @@ impl Scoring {
         let mut lineage = lineage_of_others(base, map, binding);
         let mut own = Lineage::scored(binding.id, binding.model.version, binding.revision);
         own.job = Some(self.job);
+        own.is_late = true;
         if before.unscored() && !is_settled(binding, before) {
             // This score takes the place of a pending one, which would have decided whether reasons are owed.
             own = map.mark_reasons(own, before.key(), &value);
@@ -334,15 +335,16 @@ fn lineage_of_others<'a>(record: &'a Record, map: &MapView, binding: &Compiled) 
         .lineage()
         .filter(|lineage| match map.owner(lineage.binding) {
             Some(owner) => owner.id != binding.id,
-            // The lineage of a deleted binding is dropped, unless a decision rests on its score.
-            None => lineage.is_decisive,
+            // The lineage of a deleted binding is dropped, unless a decision rests on its score, or it
+            // tells windows not to count that score.
+            None => lineage.is_decisive || (lineage.is_late && map.has_feedback()),
         })
         .collect()
 }
 
 /// The score columns whose values lose their lineage when a job of this binding scores the row. They are the
 /// columns of the binding and of its former definitions, and those that another binding has taken over
-/// without having scored the row.
+/// without having scored the row. A score that windows count is never among them.
 fn void_columns<'a>(
     record: &'a Record,
     map: &'a MapView,
@@ -357,5 +359,7 @@ fn void_columns<'a>(
 
     let replaced = record.lineage().flat_map(|lineage| binding.columns_under(lineage.binding));
     let bound = map.bindings.iter().flat_map(|other| other.columns_under(other.id));
-    replaced.chain(bound).filter(move |column| !kept.contains(column))
+    replaced
+        .chain(bound)
+        .filter(move |column| !kept.contains(column) && !map.is_counted_score(record, *column))
 }

@@ -36,6 +36,8 @@ const JOB_BYTES: usize = 16;
 const NOTES: u8 = 0b1000_0000;
 /// The bit of an entry's revision that stores [`Lineage::is_decisive`].
 const DECISIVE: u32 = 1 << 31;
+/// The bit of an entry's revision that stores [`Lineage::is_late`].
+const LATE: u32 = 1 << 30;
 
 /// The most bindings whose scores one row can have.
 pub const MAX_LINEAGE: usize = !NOTES as usize;
@@ -64,6 +66,9 @@ pub struct Lineage<'a> {
     pub owed_reasons: Option<u32>,
     /// Whether the rules that have decided the row read this score (protocol rule 78).
     pub is_decisive: bool,
+    /// Whether no live write was answered with this score: it was added to the stored row, or the row is
+    /// history. Windows do not count such a score (protocol rule 118).
+    pub is_late: bool,
 }
 
 impl<'a> Lineage<'a> {
@@ -82,6 +87,7 @@ impl<'a> Lineage<'a> {
             rejection: None,
             owed_reasons: None,
             is_decisive: false,
+            is_late: false,
         }
     }
 
@@ -124,7 +130,8 @@ impl<'a> Lineage<'a> {
     /// The four fields of the packed entry. The caller drops the last one, the job id, if no entry needs it.
     #[inline]
     fn entry(&self) -> [[u8; 4]; 4] {
-        let revision = if self.is_decisive { self.revision | DECISIVE } else { self.revision };
+        let revision =
+            self.revision | (u32::from(self.is_decisive) * DECISIVE) | (u32::from(self.is_late) * LATE);
         let job = self.job.unwrap_or(JobId::NONE);
         [self.binding.0, self.model_version, revision, job.0].map(u32::to_le_bytes)
     }
@@ -144,7 +151,8 @@ impl<'a> Lineage<'a> {
         let lineage = Lineage {
             job: (job != JobId::NONE).then_some(job),
             is_decisive: revision & DECISIVE != 0,
-            ..Lineage::scored(binding, model_version, revision & !DECISIVE)
+            is_late: revision & LATE != 0,
+            ..Lineage::scored(binding, model_version, revision & !(DECISIVE | LATE))
         };
 
         if lineage.is_rejected() {

@@ -465,6 +465,7 @@ mod tests {
             source_tag: Option<[u8; SourceTag::BYTES]>,
             owed_reasons: Option<u32>,
             is_decisive: bool,
+            is_late: bool,
             lineage in prop::collection::vec(
                 (any::<u32>(), 0..4_u32, prop::option::of(1..9_u32), any::<Option<u64>>(), ".{0,40}"),
                 0..4,
@@ -484,6 +485,7 @@ mod tests {
                         version => Lineage {
                             owed_reasons,
                             is_decisive,
+                            is_late,
                             job: job.map(JobId),
                             kept_from: kept_from.map(RowVersion),
                             ..Lineage::scored(BindingId(*binding), version, version / 2)

@@ -69,7 +69,7 @@ impl Enricher {
         // The computed columns come first, because windows over a label may read them.
         let mut compiler = Compiler { map, schema, computed: ComputedColumns::default() };
         compiler.computed = compiler.computed()?;
-        compiler.check_features(map.rolling.into_iter().flat_map(Rolling::active), Trigger::NewRow)?;
+        compiler.check_features(map.rolling.into_iter().flat_map(Rolling::active), Trigger::DecidedRow)?;
         let labels = compiler.labels()?;
         let sections = compiler.sections(other)?;
 
@@ -94,6 +94,9 @@ impl Enricher {
 /// The occasion of the events that a feature aggregates.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Trigger {
+    /// A new row has been scored and decided, for the map's own entity.
+    DecidedRow,
+    /// A new row is admitted, in a section without `on`.
     NewRow,
     /// A label turns true, in a section with `on`.
     Label,
@@ -268,6 +271,13 @@ impl Compiler<'_> {
     /// Rejects a feature that reads a column which its events do not have.
     fn check_inputs(&self, feature: &Feature, trigger: Trigger, labels: &Labels) -> Result<()> {
         let inputs = feature_inputs(feature, self.schema, self.map.key)?;
+        let (scores, inputs): (Vec<usize>, Vec<usize>) =
+            inputs.into_iter().partition(|column| self.schema.columns()[*column].is_score);
+        if trigger != Trigger::DecidedRow
+            && let Some(score) = scores.first()
+        {
+            return Err(score_in_section(&self.schema.columns()[*score].name));
+        }
 
         // The event of a label may also read labels, and columns that are computed from written ones.
         // `unseen` may not, because it also evaluates its expression on the new row that is being scored.
@@ -315,6 +325,18 @@ impl Compiler<'_> {
     fn parse(&self, text: &str) -> Result<Expr> {
         Expr::parse(text, &Scope::feature(self.schema, self.map.key))
     }
+}
+
+/// The error for windows of another entity that read a score or a decision (protocol rule 118).
+///
+/// The rows of a batch count each other there before any of them is decided. A decision would follow at its
+/// commit, whose time no row records. So a backfill would count decisions that the live window did not have.
+fn score_in_section(column: &str) -> Error {
+    Error::invalid(format!("the column `{column}` is a score or a decision, which only [rolling] can count"))
+        .hint(
+            "move the feature to [rolling]; for another entity, write the outcome to a label such as \
+         `was_declined`, and count that with `on`",
+        )
 }
 
 /// Rejects an aggregate over labels from which a label that is taken back could not be subtracted (protocol

@@ -20,6 +20,7 @@ use embergrid_types::{Error, KeyKind, Result, SchemaId, cold_sort_by_key};
 
 use super::{
     EntityKind, Layout, Plan,
+    feedback::score_inputs,
     layout::{SampleKind, Series, SeriesKind},
     plan::{FeaturePlan, SeriesPlan},
     provenance::{provenance_of, was_added_traced},
@@ -32,8 +33,8 @@ use crate::expr::{Expr, Predicate, Scope};
 /// [`ADMITTED`]. They go between the columns that clients write and the scores, which models compute.
 ///
 /// # Errors
-/// `invalid` if an expression is wrong, reads a column that clients do not write, or has a type that its
-/// aggregate does not take.
+/// `invalid` if an expression is wrong, reads a derived column, or has a type that its aggregate does not
+/// take.
 pub fn with_features(schema: &Schema, key: Option<KeyKind>, rolling: &Rolling) -> Result<Schema> {
     let (written, scores) = schema.columns().split_at(schema.data_columns());
     let mut columns = written.to_vec();
@@ -59,7 +60,7 @@ pub(crate) fn feature_inputs(feature: &Feature, schema: &Schema, key: Option<Key
     Ok(values.iter().flat_map(Expr::columns).chain(condition.iter().flat_map(Predicate::columns)).collect())
 }
 
-/// Compiles the `of` and the `where` of a feature. Neither may read a score.
+/// Compiles the `of` and the `where` of a feature.
 fn expressions(
     feature: &Feature,
     schema: &Schema,
@@ -69,12 +70,16 @@ fn expressions(
     let values = feature.of.iter().map(|text| Expr::parse(text, &scope)).collect::<Result<Vec<_>>>()?;
     let condition = feature.condition.as_deref().map(|text| Predicate::parse(text, &scope)).transpose()?;
 
-    let inputs = values.iter().flat_map(Expr::columns).chain(condition.iter().flat_map(Predicate::columns));
-    if let Some(score) = inputs.map(|index| &schema.columns()[index]).find(|column| column.is_score) {
-        return Err(Error::invalid(format!("the column `{}` is a score", score.name)).hint(
-            "loaded history has no scores or decisions, so this would cause training-serving skew: read a \
-             column that clients write, or use `on` with a label such as `was_approved`",
-        ));
+    // `unseen` also evaluates its `of` on the row that reads it, and that row is not scored yet.
+    let is_score = |column: &usize| schema.columns()[*column].is_score;
+    if feature.aggregate == Aggregate::Unseen
+        && let Some(score) = values.iter().flat_map(Expr::columns).find(is_score)
+    {
+        return Err(Error::invalid(format!(
+            "`unseen` needs the row's own value of `{}`, which a binding writes only afterwards",
+            schema.columns()[score].name
+        ))
+        .hint("use `count` with a `where` for the value in question"));
     }
     Ok((values, condition))
 }
@@ -310,6 +315,7 @@ impl Plan {
         let active = series.iter().flat_map(|series| &series.features).flat_map(FeaturePlan::columns);
         Ok(Plan {
             columns: active.chain(retired).collect(),
+            score_inputs: score_inputs(&series, schema),
             schema: schema.clone(),
             layout: Arc::new(Layout { series: layout, lateness_ms: rolling.lateness_ms }),
             series,

@@ -73,7 +73,7 @@ impl<'a> Event<'a> {
     }
 
     /// Whether the row stated a time in the future, which was replaced by the present.
-    pub(super) fn is_replaced(self) -> bool {
+    pub fn is_replaced(self) -> bool {
         self.0.get(KIND) == Some(&1)
     }
 

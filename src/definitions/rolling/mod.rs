@@ -34,6 +34,7 @@ mod compile;
 mod decay;
 mod event;
 mod features;
+mod feedback;
 mod horizon;
 mod layout;
 mod ledger;

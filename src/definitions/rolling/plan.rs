@@ -52,6 +52,8 @@ pub struct Plan {
     pub created: usize,
     /// The column of the time at which the row was admitted.
     pub admitted: usize,
+    /// The columns of the scores and decisions that its active features read.
+    pub score_inputs: Vec<usize>,
     pub(super) series: Vec<SeriesPlan>,
     /// The columns of the active features, and then those of retired ones. Each is followed by the column of
     /// its provenance, if it has one.
@@ -116,8 +118,14 @@ impl Untimely {
 
 impl SeriesPlan {
     /// The columns that its `of` and its `where` read.
-    fn inputs(&self) -> impl Iterator<Item = usize> + '_ {
+    pub(super) fn inputs(&self) -> impl Iterator<Item = usize> + '_ {
         self.of.iter().flat_map(Expr::columns).chain(self.condition.iter().flat_map(Predicate::columns))
+    }
+
+    /// The columns that one of its features reads. A plain count may share the series, and reads no `of`.
+    pub(super) fn inputs_of(&self, feature: &FeaturePlan) -> impl Iterator<Item = usize> + use<'_> {
+        let of: &[Expr] = if feature.aggregate.is_some() { &self.of } else { &[] };
+        of.iter().flat_map(Expr::columns).chain(self.condition.iter().flat_map(Predicate::columns))
     }
 }
 
@@ -185,7 +193,7 @@ impl Plan {
 
     /// Packs the [`Event`] of a row, at its [event time](Plan::event_time). `is_replaced` says that this is
     /// not the time that the writer stated. A feature whose `where` fails skips the event, and `failed` gets
-    /// its column.
+    /// its column. So does a feature over scores or decisions, whichever of its expressions fails.
     ///
     /// # Errors
     /// `invalid` if `of` fails on the row, the steps run out, or a value for `first` or `last` is too long.
@@ -246,6 +254,12 @@ impl Plan {
                 None
             };
             if let Err(error) = series.sample(row, provenance, packing.is_of_labels, &mut event, failed) {
+                // A row that has its scores can no longer be rejected.
+                if series.is_feedback(&self.schema) && !row.steps().is_exhausted() {
+                    series.skip_value(&mut event, failed);
+                    continue;
+                }
+
                 // Prefer to name a feature that reads the value over a plain count that shares its series.
                 let reads_value = series.features.iter().find(|feature| feature.aggregate.is_some());
                 let column = reads_value.unwrap_or(&series.features[0]).column;
@@ -293,6 +307,7 @@ impl Plan {
             layout: self.layout.clone(),
             series: narrowed,
             columns: columns.to_vec(),
+            score_inputs: Vec::new(),
             entities: Vec::new(),
             ..*self
         }
@@ -342,7 +357,10 @@ impl Plan {
     /// Whether a stored row came too late to get features: it is an event, and lacks all features of the
     /// first `ready` series.
     pub fn was_too_late(&self, row: RowRef<'_>, ready: usize) -> bool {
-        let mut columns = self.columns_of(0..ready).peekable();
+        // History lacks the features over scores and decisions even if it is in time.
+        let is_feedback =
+            |column: &usize| self.has_feedback() && self.feedback_columns().any(|other| other == *column);
+        let mut columns = self.columns_of(0..ready).filter(|column| !is_feedback(column)).peekable();
         !row.is_null(self.created)
             && columns.peek().is_some()
             && columns.all(|column| row.is_null(column) && row.lacks(column))
@@ -389,10 +407,11 @@ impl Plan {
     /// The columns that the feature in `column` is computed from, besides entity and time. It is empty if
     /// `column` is not that of a feature.
     pub fn inputs_of(&self, column: usize) -> impl Iterator<Item = usize> + '_ {
-        let fills_column = move |series: &&SeriesPlan| {
-            series.features.iter().flat_map(FeaturePlan::columns).any(|filled| filled == column)
-        };
-        self.series.iter().filter(fills_column).flat_map(SeriesPlan::inputs)
+        self.series.iter().flat_map(move |series| {
+            let features = series.features.iter();
+            let filling = features.filter(move |feature| feature.columns().any(|filled| filled == column));
+            filling.flat_map(move |feature| series.inputs_of(feature))
+        })
     }
 
     /// The columns that its features aggregate or select by, with repeats.

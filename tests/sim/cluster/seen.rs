@@ -121,6 +121,8 @@ pub(crate) struct Seen {
     /// Events of a map with rolling features, and those that were too late to get any.
     pub(crate) payments: u64,
     pub(crate) too_late: u64,
+    /// Events whose features have counted an earlier decline.
+    pub(crate) after_declines: u64,
     /// Dry runs and reads of features.
     pub(crate) feature_reads: u64,
     /// Window states of idle entities that were dropped.
@@ -240,7 +242,7 @@ impl Seen {
     }
 
     /// All counts by name, without the trace.
-    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 137] {
+    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 138] {
         [
             ("steps", &mut self.steps),
             ("operations", &mut self.operations),
@@ -318,6 +320,7 @@ impl Seen {
             ("crashes_amid_restarts", &mut self.crashes_amid_restarts),
             ("payments", &mut self.payments),
             ("too_late", &mut self.too_late),
+            ("after_declines", &mut self.after_declines),
             ("feature_reads", &mut self.feature_reads),
             ("idle_dropped", &mut self.idle_dropped),
             ("backfills", &mut self.backfills),

@@ -13,10 +13,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use embergrid_base::row::RowRef;
 use embergrid_catalog::{JobPart, RebuildScope};
-use embergrid_definitions::{
-    expr::{RowInput, StepBudget},
-    rolling::WindowState,
-};
+use embergrid_definitions::{expr::StepBudget, rolling::WindowState};
 use embergrid_types::{Key, Result};
 
 use super::check_unexpired;
@@ -66,7 +63,7 @@ pub(super) async fn collect(
         let time = event_time(plan, row, now)?;
         let is_outlier = outliers.get(entity.packed()).is_some_and(|since| *since <= time.0);
         let failed = &mut |column: usize| *failures.entry(column).or_insert(0) += 1;
-        let packed = plan.event(&RowInput::row(row, key.payload(), steps), time, is_outlier, failed)?;
+        let packed = target.map.event_of(record, steps, time, is_outlier, failed)?;
         let arrival = rolling_arrival(plan, record)?;
         streams.add_event(&StreamEvent::of_rolling(map, key, arrival, packed)?);
         Ok(())

@@ -37,6 +37,7 @@ use crate::{
 pub(super) struct Gaps<'a> {
     view: &'a MapView,
     mode: ReplayMode,
+    record: &'a Record,
     pub(super) row: RowRef<'a>,
     /// The status of the row's context, if it has one.
     status: Option<ContextStatus<'a>>,
@@ -61,7 +62,7 @@ impl<'a> Gaps<'a> {
         let enricher = view.enricher.as_deref();
         let status = enricher.and_then(|enricher| enricher.status(row));
         let filled = enricher.map(|enricher| enricher.progress_of(row).filled).unwrap_or_default();
-        Ok(Gaps { view, mode, row, status, filled })
+        Ok(Gaps { view, mode, record, row, status, filled })
     }
 
     /// Whether the row was loaded as history, and has no context yet.
@@ -79,9 +80,12 @@ impl<'a> Gaps<'a> {
         self.view.rolling.iter().flat_map(move |plan| {
             plan.columns_of(0..plan.layout.series()).filter(move |&column| {
                 // If the row lacks a column that the feature aggregates, so do the rows before it. The replay
-                // would take their missing values for nulls.
+                // would take their missing values for nulls. A late score, such as one of history, is lacking
+                // too.
                 let is_wanted = self.mode == ReplayMode::Recompute || self.awaits_backfill(column);
-                is_wanted && !plan.lacks_inputs(self.row, column)
+                is_wanted
+                    && !plan.lacks_inputs(self.row, column)
+                    && !self.view.reads_late_score(self.record, column)
             })
         })
     }

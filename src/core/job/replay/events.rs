@@ -138,7 +138,7 @@ impl StreamEvent {
     /// Such a reader has no place in the partition's log. So the event arrives at its admission time, and the
     /// log only orders the events that share one, as those of a batch do.
     fn of_rolling_by_admission(
-        map: MapId,
+        view: &MapView,
         plan: &Plan,
         record: &Record,
         (key, row): (&Key, RowRef<'_>),
@@ -147,9 +147,9 @@ impl StreamEvent {
     ) -> Result<Self> {
         let time = event_time(plan, row, now)?;
         let is_outlier = false;
-        let packed = plan.event(&RowInput::row(row, key.payload(), steps), time, is_outlier, &mut drop)?;
+        let packed = view.event_of(record, steps, time, is_outlier, &mut drop)?;
 
-        let event = StreamEvent::of_rolling(map, key.clone(), plan.admitted_us(row), packed)?;
+        let event = StreamEvent::of_rolling(view.map.id, key.clone(), plan.admitted_us(row), packed)?;
         Ok(StreamEvent { rank: rolling_arrival(plan, record)?.max(0), ..event })
     }
 }
@@ -298,7 +298,7 @@ impl EventQuery {
             && ids.contains(&self.map)
         {
             events.push(StreamEvent::of_rolling_by_admission(
-                self.map,
+                view,
                 plan,
                 record,
                 (key, row),

@@ -312,7 +312,7 @@ impl WindowReplay {
 
         let time = event_time(plan, row, self.now)?;
         let is_outlier = false;
-        let packed = plan.event(&RowInput::row(row, key.payload(), steps), time, is_outlier, &mut drop)?;
+        let packed = self.view.event_of(record, steps, time, is_outlier, &mut drop)?;
         let arrival = rolling_arrival(plan, record)?;
         self.streams.add_event(&StreamEvent::of_rolling(self.view.map.id, key, arrival, packed)?);
         Ok(())

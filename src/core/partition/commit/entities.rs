@@ -10,21 +10,27 @@
 //! - The queue of writes whose events are admitted and not yet in the log. They are appended in this order,
 //!   so a failover cannot lose an event that a committed one has counted.
 //!
+//! A *deferred* event has its place in the queue, but enters the window state only when it is appended,
+//! because the state is to count its scores and decisions (rule 118).
+//!
 //! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
 //! the simulator can switch on.
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, sync::Arc};
 
 use embergrid_base::mutant::Mutant;
 use embergrid_types::{Key, MapId};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
-    partition::{replica::window_states::Fold, request::OpId},
+    partition::{
+        replica::window_states::{Definition, Fold, WindowChange, entity_of},
+        request::OpId,
+    },
     store::{Record, Writer},
 };
 
-/// An event whose features are fixed, and which later events count.
+/// An event that can no longer be rejected, and which later events count.
 #[derive(Debug)]
 pub(crate) struct AdmittedEvent {
     /// The key of the entity's window state.
@@ -33,6 +39,8 @@ pub(crate) struct AdmittedEvent {
     pub(crate) event: Record,
     /// Whether its write is in the entity's queue. A write joins the queue only when it has to wait.
     pub(crate) is_queued: bool,
+    /// Whether it is deferred. `event` lacks the scores and decisions then, and is not in the window state.
+    pub(crate) is_deferred: bool,
     /// Whether it replaces its entity's row in the latest map even if that row has a later time. Such a time
     /// is far ahead of the entity's other events, and probably wrong (rule 101).
     pub(crate) overtakes_outliers: bool,
@@ -42,6 +50,8 @@ pub(crate) struct AdmittedEvent {
 #[derive(Default)]
 pub(crate) struct UncommittedEntities {
     entities: hashbrown::HashTable<UncommittedEntity>,
+    /// The number of deferred events of all entities.
+    deferred: usize,
 }
 
 struct UncommittedEntity {
@@ -50,6 +60,8 @@ struct UncommittedEntity {
     last: Fold,
     /// The number of admitted changes that are not committed. The entity is forgotten when it reaches zero.
     uncommitted: usize,
+    /// The number of those that are deferred events, and not in the log yet.
+    deferred: usize,
     /// The writes whose events are not in the log yet, in the order of admission.
     queue: VecDeque<OpId>,
 }
@@ -94,8 +106,42 @@ impl UncommittedEntities {
         }
 
         let hash = |changed: &UncommittedEntity| xxh3_64(changed.last.change.record().key());
-        let changed = UncommittedEntity { map, last, uncommitted: 1, queue: VecDeque::new() };
+        let changed = UncommittedEntity { map, last, uncommitted: 1, deferred: 0, queue: VecDeque::new() };
         self.entities.insert_unique(hash(&changed), changed, hash);
+    }
+
+    /// Admits a deferred event. The window state stays as it is until [`fold_deferred`](Self::fold_deferred).
+    pub(crate) fn defer(&mut self, store: &Writer, map: MapId, entity: &[u8], definition: Arc<Definition>) {
+        if let Some(changed) = self.find(map, entity) {
+            changed.uncommitted += 1;
+        } else {
+            let no_events = WindowChange::Events(Record::of(entity, &[]));
+            self.admit(map, Fold::new(committed(store, map, entity), no_events, definition));
+        }
+
+        if let Some(changed) = self.find(map, entity) {
+            changed.deferred += 1;
+            self.deferred += 1;
+        }
+    }
+
+    /// Adds a deferred event to the [latest](Self::latest) window state, now that it is complete.
+    pub(crate) fn fold_deferred(&mut self, map: MapId, last: Fold) {
+        if let Some(changed) = self.find(map, last.change.record().key()) {
+            changed.last = last;
+            changed.deferred -= 1;
+            self.deferred -= 1;
+        }
+    }
+
+    /// Whether the entity of the row with this key has a deferred event.
+    #[inline]
+    pub(crate) fn has_deferred(&mut self, map: MapId, key: &Key) -> bool {
+        if self.deferred == 0 {
+            return false;
+        }
+        let Ok(entity) = entity_of(key) else { return false };
+        self.find(map, entity.packed()).is_some_and(|changed| changed.deferred > 0)
     }
 
     /// The queued writes of an entity, which wait for their context, their scores or a predecessor. `None` if
@@ -151,5 +197,6 @@ impl UncommittedEntities {
     /// Forgets the entities of dropped maps.
     pub(crate) fn keep_maps(&mut self, is_kept: impl Fn(MapId) -> bool) {
         self.entities.retain(|changed| is_kept(changed.map));
+        self.deferred = self.entities.iter().map(|changed| changed.deferred).sum();
     }
 }

@@ -157,11 +157,12 @@ impl WritePath<'_> {
         let WritePath { log, table, .. } = self;
 
         // Some events of the entity may be admitted, and still wait for their scores. They will follow the
-        // replacement in the log, but later writes have to count them already.
+        // replacement in the log, but later writes have to count them already. Deferred events are left
+        // out, because they are folded when they are appended.
         let waiting_writes = log.head.entities.queue(id, state.key()).into_iter().flatten();
         let waiting_events = waiting_writes.filter_map(|op| {
             let admitted = table.write(*op)?.event.as_ref()?;
-            Some(Event(admitted.event.value()))
+            if admitted.is_deferred { None } else { Some(Event(admitted.event.value())) }
         });
         let replacement = change(with_events(&definition.layout, state, waiting_events));
 

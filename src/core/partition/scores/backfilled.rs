@@ -31,8 +31,8 @@ pub(crate) enum ReplayMode {
 /// The record `old` with the value `filled`, a packed row that has the features which a backfill has
 /// computed. The computed columns are evaluated again, and their errors are added to `incidents`.
 ///
-/// Decisions and the scores that they rest on stay, and become stale if their inputs change. In the mode
-/// `Fill`, other scores whose inputs change are void and owed again, as are the later scores that were
+/// Decisions stay, and so do the scores that they rest on or that windows count. All become stale if their
+/// inputs change. In the mode `Fill`, other scores whose inputs change are void and owed again, as are the later scores that were
 /// computed from them. A recompute leaves those scores to `job score`. So does a redefinition, which counts
 /// as a correction: the scores that have read the old values stay, and become stale.
 pub(crate) fn with_features(
@@ -64,7 +64,7 @@ pub(crate) fn with_features(
         if !was_read(binding, Some(entry), differs) {
             continue;
         }
-        if map.is_behind_decision(binding, old) {
+        if map.has_fixed_scores(binding, old) {
             stale.extend(binding.columns_under(entry.binding));
             editor.mark(map.decisions_on(binding, old).map(|decider| decider.column));
         } else if !entry.is_rejected() && was_read(binding, Some(entry), is_redefined) {

@@ -114,8 +114,8 @@ impl MapView {
     /// The row without the later scores that depend on the columns that are about to be replaced. The row is
     /// flagged as unscored, so the primary computes them again.
     ///
-    /// A later score that a decision rests on stays and becomes stale, unless `includes_decided` is set. The
-    /// decision becomes stale in either case.
+    /// A [fixed](Self::has_fixed_scores) later score stays and becomes stale, unless `includes_decided` is set.
+    /// A decision that rests on it becomes stale in either case.
     ///
     /// # Errors
     /// `invalid` if the row is too long under the present schema.
@@ -142,7 +142,7 @@ impl MapView {
             let columns = binding.columns_under(scored_as);
 
             editor.mark(self.decisions_on(binding, record).map(|decider| decider.column));
-            if !includes_decided && self.is_behind_decision(binding, record) {
+            if !includes_decided && self.has_fixed_scores(binding, record) {
                 editor.mark(columns);
             } else {
                 for column in columns {

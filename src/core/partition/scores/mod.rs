@@ -11,12 +11,14 @@
 //! - `overwrite` finds the inputs that a write changes, and `kept` the scores and decisions that survive it.
 //! - `later` follows a change through the scores that were computed from other scores.
 //! - `backfilled` and `erased` adjust the scores of a row whose inputs a job changes.
+//! - `feedback` selects the scores that windows count, and keeps jobs from replacing them.
 //! - `unscored` tells a client why a score is null.
 
 pub(super) mod backfilled;
 pub(super) mod canary;
 pub(super) mod decisions;
 pub(super) mod erased;
+mod feedback;
 pub(super) mod kept;
 mod later;
 pub(super) mod overwrite;

@@ -220,7 +220,8 @@ impl Rescoring<'_> {
         // binding, even if a former definition of the binding has left it under another id.
         let owner = |entry: Lineage<'_>| map.owner(entry.binding).map_or(entry.binding, |owner| owner.id);
         let kept = base.lineage().filter(|kept| scores.lineage().all(|added| owner(added) != owner(*kept)));
-        let lineage = kept.chain(scores.marked_lineage(map, record.key(), &value)).collect();
+        let added = scores.marked_lineage(map, record.key(), &value);
+        let lineage = kept.chain(added.map(|entry| Lineage { is_late: true, ..entry })).collect();
 
         let unscored = scores.missing().next().is_some();
         let row_version = if Mutant::ScoreChangesVersion.is_on() {
@@ -237,7 +238,7 @@ impl Rescoring<'_> {
 /// the candidate. None of them is requested yet.
 fn owed_scores(stable: &MapView, serving: &MapView, record: &Record) -> ScoreSet {
     // The row is owed the scores that it lacks, and the later ones that depend on them. But a later score
-    // that a decision rests on stays.
+    // stays if a decision rests on it, or windows count it.
     let is_lacking = |column: usize| {
         serving.bindings.iter().any(|binding| binding.fills(column) && !is_settled(binding, record))
     };
@@ -245,7 +246,7 @@ fn owed_scores(stable: &MapView, serving: &MapView, record: &Record) -> ScoreSet
     let mut owed = SmallVec::<_, 2>::new();
     for binding in &serving.bindings {
         let is_dependent = dependents.iter().any(|dependent| dependent.id == binding.id);
-        if !is_settled(binding, record) || (is_dependent && !serving.is_behind_decision(binding, record)) {
+        if !is_settled(binding, record) || (is_dependent && !serving.has_fixed_scores(binding, record)) {
             owed.push(binding);
         }
     }

@@ -69,7 +69,10 @@ impl WritePath<'_> {
         }
 
         let assembly = Assembly { log: &self.log, op, write: &write };
-        let completion = assembly.complete(&mut row, &mut scores, effects);
+        let mut completion = assembly.complete(&mut row, &mut scores, effects);
+        if write.is_deferred() {
+            self.fold_deferred(op, &write, &mut completion.changes, effects);
+        }
         self.append(op, completion, effects)
     }
 }
@@ -184,7 +187,7 @@ impl Assembly<'_> {
             parts.lineage = write.kept.lineage(write.old.as_ref());
         }
         for lineage in scores.marked_lineage(map, key, row) {
-            parts.lineage.push(lineage);
+            parts.lineage.push(Lineage { is_late: op.policy.defers_context, ..lineage });
         }
         self.flag_decisive(&mut parts.lineage);
 

@@ -95,7 +95,7 @@ impl WritePath<'_> {
 
         // The wait for context does not count against the deadlines of the scores.
         op.score_from_us = now_us;
-        Next::Go(Stage::Compute(write))
+        Next::Go(Stage::after_context(write))
     }
 
     /// Reserves memory for the looked-up values of a write, and adds the permit. Returns false if the write

@@ -4,6 +4,7 @@
 //! payments in the last hour. It is read from the entity's *window state*, a summary of those events. The
 //! stage `Prepare` calls [`Events::add_features`] for every new row. That writes the features into the row,
 //! and then *admits* the row as an event: from then on, later events count it, even before it is committed.
+//! If a feature reads scores or decisions, the event is admitted first, and gets its features in `feedback`.
 //!
 //! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
 //! the simulator can switch on.
@@ -22,6 +23,7 @@ use embergrid_types::Result;
 use super::{
     admission_time::admission_time,
     expired_events::remove_incomplete,
+    feedback::admit_deferred,
     operation::{Operation, Write},
     refresh::Refresh,
 };
@@ -65,6 +67,14 @@ impl<'a, 'b> Events<'a, 'b> {
         write: &mut Write,
         effects: &mut Vec<Effect>,
     ) -> Result<()> {
+        // An event behind a deferred one is deferred too, although the features over scores may have been
+        // retired since. The window state would lack its predecessor.
+        let Request { map, key, .. } = &*op.request;
+        let is_deferred = self.plan.has_feedback() || self.log.head.entities.has_deferred(*map, key);
+        if is_deferred && op.policy.stores {
+            return admit_deferred(self.log, self.plan, op, write, effects);
+        }
+
         if self.view.counts_events() {
             // The row's time is still the one that it stated, so `is_replaced` is false.
             return self.admit(op, write, false, effects);
@@ -200,7 +210,13 @@ impl<'a, 'b> Events<'a, 'b> {
             let overtakes_outliers = !op.policy.defers_context && window_state.overtakes_outliers(time.0);
             let change = WindowChange::Event(event.clone());
             self.log.head.entities.admit(map, Fold { before: record, change, definition, after });
-            write.event = Some(AdmittedEvent { entity, event, is_queued: false, overtakes_outliers });
+            write.event = Some(AdmittedEvent {
+                entity,
+                event,
+                is_queued: false,
+                is_deferred: false,
+                overtakes_outliers,
+            });
         }
         Ok(())
     }

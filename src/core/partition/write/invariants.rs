@@ -58,6 +58,7 @@ impl WritePath<'_> {
             let is_blocked = match stage {
                 Stage::Lock => !table.locks.is_free(op.lock_key()),
                 Stage::Process(_) => op.output.is_none(),
+                Stage::Feedback(write) => self.is_behind_event(op, write),
                 Stage::Score(write) => !write.scores.is_complete(),
                 Stage::Order(write) => !self.may_proceed(op, write),
                 _ => until_us.is_some(),

@@ -50,6 +50,9 @@ enum Stage {
     /// **Waits for its context** from other partitions. At the context's deadline, it goes on without the
     /// missed values.
     Context(Box<Write>, Box<Reads>),
+    /// **Waits until the earlier events of its entity are decided**, without a deadline, and reads its rolling
+    /// features. Only in a map whose windows count scores or decisions (rule 118).
+    Feedback(Box<Write>),
     /// Evaluates computed columns. During the rollout of a model, it also chooses the revision that scores
     /// the row.
     Compute(Box<Write>),
@@ -77,6 +80,7 @@ impl WritePath<'_> {
                 Stage::Process(call) => self.process(&op, call, effects),
                 Stage::Prepare(write) => self.prepare(&mut op, write, effects),
                 Stage::Context(write, reads) => self.context(&mut op, write, reads, effects),
+                Stage::Feedback(write) => self.feedback(&mut op, write, effects),
                 Stage::Compute(write) => self.compute(&op, write, effects),
                 Stage::Score(write) => self.score(&op, write, effects),
                 Stage::Order(write) => self.order(&op, write),
@@ -128,7 +132,7 @@ impl Stage {
             Stage::Process(_) => WriteStage::Processor,
             Stage::Context(..) => WriteStage::Context,
             Stage::Score(_) => WriteStage::Score,
-            Stage::Order(_) => WriteStage::Order,
+            Stage::Feedback(_) | Stage::Order(_) => WriteStage::Order,
             // No operation is parked in these.
             Stage::Resolve
             | Stage::Prepare(_)
@@ -144,6 +148,7 @@ impl Stage {
             Stage::Lock | Stage::Resolve | Stage::Process(_) | Stage::Append(_) => None,
             Stage::Prepare(write)
             | Stage::Context(write, _)
+            | Stage::Feedback(write)
             | Stage::Compute(write)
             | Stage::Score(write)
             | Stage::Order(write)
@@ -156,6 +161,7 @@ impl Stage {
             Stage::Lock | Stage::Resolve | Stage::Process(_) | Stage::Append(_) => None,
             Stage::Prepare(write)
             | Stage::Context(write, _)
+            | Stage::Feedback(write)
             | Stage::Compute(write)
             | Stage::Score(write)
             | Stage::Order(write)
@@ -169,6 +175,7 @@ mod append;
 mod assemble;
 mod compute;
 mod context;
+mod feedback;
 mod lock;
 mod order;
 mod prepare;

@@ -229,6 +229,12 @@ impl Write {
         })
     }
 
+    /// Whether it is an event that enters its window state only with its scores and decisions (rule 118).
+    #[inline]
+    pub(super) fn is_deferred(&self) -> bool {
+        self.event.as_ref().is_some_and(|event| event.is_deferred)
+    }
+
     /// Reads the old row again after a wait. The key's lock keeps other writes away, but a score that the row
     /// lacked may have been added meanwhile, and is then kept.
     pub(super) fn refresh_old(&mut self, op: &Operation, log: &LogWriter<'_>) {

@@ -43,19 +43,24 @@ impl WritePath<'_> {
     /// Whether the write has no predecessor: no earlier write of its entity or its batch is parked.
     #[inline]
     pub(super) fn may_proceed(&self, op: &Operation, write: &Write) -> bool {
-        let first_event =
-            write.event.as_ref().and_then(|event| self.log.head.entities.first(op.request.map, event));
-        let is_behind_event = first_event.is_some() && first_event != op.id;
-        if is_behind_event && !Mutant::EventsOvertake.is_on() {
+        if self.is_behind_event(op, write) && !Mutant::EventsOvertake.is_on() {
             return false;
         }
         !op.policy.is_batched || self.table.ingestion.is_next(op)
     }
+
+    /// Whether the write is an event, and an earlier one of its entity is parked.
+    #[inline]
+    pub(super) fn is_behind_event(&self, op: &Operation, write: &Write) -> bool {
+        let first =
+            write.event.as_ref().and_then(|event| self.log.head.entities.first(op.request.map, event));
+        first.is_some() && first != op.id
+    }
 }
 
 impl OperationTable {
-    /// Whether an operation is parked in the stage `Order`.
+    /// Whether an operation is parked in the stage `Feedback` or `Order`.
     pub(crate) fn awaits_predecessor(&self, id: OpId) -> bool {
-        matches!(self.parked.get(&id), Some(Parked { stage: Stage::Order(_), .. }))
+        matches!(self.parked.get(&id), Some(Parked { stage: Stage::Feedback(_) | Stage::Order(_), .. }))
     }
 }

@@ -30,7 +30,7 @@ use super::{
 use crate::partition::{delivery::ranks::skip_ranks, messages::effect::Effect};
 
 impl WritePath<'_> {
-    /// Prepares a row, which then goes on to `Context` if it has any reads, and otherwise to `Compute`.
+    /// Prepares a row, which then goes on to `Context` if it has any reads, and otherwise skips that stage.
     #[inline]
     pub(super) fn prepare(
         &mut self,
@@ -57,7 +57,7 @@ impl WritePath<'_> {
 
         Next::Go(match prepared {
             Ok(Some(reads)) => Stage::Context(write, reads),
-            Ok(None) => Stage::Compute(write),
+            Ok(None) => Stage::after_context(write),
             Err(error) => Stage::rejection(error),
         })
     }

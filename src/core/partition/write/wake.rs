@@ -83,10 +83,12 @@ impl WritePath<'_> {
                 write.scores = ScoreSet::default();
                 Stage::Score(write)
             }
+            (Stage::Feedback(write), Wake::Predecessor) => Stage::Feedback(write),
             (Stage::Order(write), Wake::Predecessor) => Stage::Order(write),
             (Stage::Context(write, reads), Wake::Cutover) => {
                 self.restart(&op, write, |write| Stage::Context(write, reads))
             }
+            (Stage::Feedback(write), Wake::Cutover) => self.restart(&op, write, Stage::Feedback),
             (Stage::Score(write) | Stage::Order(write), Wake::Cutover) => {
                 self.restart(&op, write, Stage::Compute)
             }
@@ -104,6 +106,7 @@ impl WritePath<'_> {
                 | Stage::Process(_)
                 | Stage::Prepare(_)
                 | Stage::Context(..)
+                | Stage::Feedback(_)
                 | Stage::Compute(_)
                 | Stage::Score(_)
                 | Stage::Order(_)
@@ -152,7 +155,7 @@ impl WritePath<'_> {
     pub(crate) fn wake_ready(&mut self, effects: &mut Vec<Effect>) {
         while let Some((id, wake)) = self.table.ready.pop_front() {
             // A write whose predecessor was appended may itself still wait for its context or its scores. It
-            // checks for predecessors when it reaches `Order`.
+            // checks for predecessors when it reaches `Feedback` or `Order`.
             if matches!(wake, Wake::Predecessor) && !self.table.awaits_predecessor(id) {
                 continue;
             }

@@ -322,7 +322,7 @@ fn definitions_that_cannot_work_are_rejected() {
         ("'f'", "'__created'", "cannot name a column"),
         ("of = 'x',", "", "`sum` needs a value"),
         ("of = 'x'", "of = 'card'", "`sum` does not take `card`"),
-        ("of = 'x'", "of = 'x', where = 'risk > 0.5'", "rolling feature `f`: the column `risk` is a score"),
+        ("'sum', of = 'x'", "'unseen', of = 'risk'", "`unseen` needs the row's own value of `risk`"),
     ] {
         let error = compile(&file.replace(from, to)).unwrap_err().to_string();
         assert!(error.contains(message), "{to}: {error}");

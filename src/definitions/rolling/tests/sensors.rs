@@ -215,7 +215,6 @@ fn arguments_that_cannot_work_are_rejected() {
         ("agg = 'sequence', of = [], n = 2", "`of` lists 0 values"),
         ("agg = 'sequence', of = ['x', 'card'], n = 2", "`sequence` does not take `card`"),
         ("agg = 'sequence', of = ['time'], n = 2", "`sequence` does not take `time`"),
-        ("agg = 'sequence', of = ['x', 'risk'], n = 2", "the column `risk` is a score"),
         ("agg = 'sequence', of = 'x', n = 2, pad = 1e39", "`pad` is no element of a vector<f32,2>"),
         ("agg = 'sequence', of = 'x', n = 2, pad = nan", "`pad` is a finite number"),
         (&wide, "the sequence has 66000 elements"),

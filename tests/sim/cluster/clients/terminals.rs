@@ -54,7 +54,7 @@ impl Work for Terminal {
             Some((_, payment)) => Payment { time, ..payment },
             None => {
                 let tip = dice.percent(80).then(|| dice.below(8) as i64);
-                Payment { amount: dice.below(1_000) as i64, card, time, tip }
+                Payment { amount: dice.below(1_000) as i64, card, time, tip, answer: None }
             }
         };
         self.last = Some((id, payment));

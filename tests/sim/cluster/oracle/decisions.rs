@@ -29,7 +29,7 @@ pub(super) fn check(of: &Timeline, change: &Change) -> Verdict {
         Some(old) => stored(old),
         None => {
             let by = |revision| Vec::from(grid::decision(amount, score, revision));
-            let scored = new.lineage().next().map(|from| by(from.revision));
+            let scored = new.lineage().find(|from| !from.is_rejected()).map(|from| by(from.revision));
             let late = rollouts::assigned(view, new)
                 .map(|candidate| by(candidate.revision))
                 .filter(|late| *late == stored(new));

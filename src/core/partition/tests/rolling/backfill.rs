@@ -20,7 +20,7 @@ impl Payments {
         self.finish(pass);
     }
 
-    fn backfill(&mut self) {
+    pub(super) fn backfill(&mut self) {
         self.run(Seed);
         self.run(Replay);
     }

@@ -4,7 +4,7 @@ use super::*;
 use crate::partition::{JobBatch, JobWork, ReplyTo, replica::window_states::entity_of};
 
 impl Payments {
-    fn forget(&mut self, rows: &[&str], idle_since_ms: Option<i64>) -> Vec<String> {
+    pub(super) fn forget(&mut self, rows: &[&str], idle_since_ms: Option<i64>) -> Vec<String> {
         let entities = rows.iter().map(|row| entity_of(&remove(row).key).unwrap()).collect();
         let work = JobWork::Forget {
             ids: vec![PAYMENTS],

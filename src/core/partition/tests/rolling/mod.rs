@@ -5,6 +5,7 @@ mod backfill;
 mod changes;
 mod definitions;
 mod events;
+mod feedback;
 mod forget;
 mod latest;
 mod order;

@@ -9,14 +9,14 @@ use crate::{
 };
 
 impl Payments {
-    fn begin_rebuild(&mut self, cards: &[&str], force: bool) -> Running {
+    pub(super) fn begin_rebuild(&mut self, cards: &[&str], force: bool) -> Running {
         let keys =
             Vec::from_iter(cards.iter().map(|card| Key::new(KeyRef::Bytes(card.as_bytes()), None).unwrap()));
         let scope = RebuildScope::new(vec![PAYMENTS], &keys);
         self.begin(JobTask::Rebuild { entities: Vec::new(), scope, force }, JobStage::RebuildRolling)
     }
 
-    fn rebuild(&mut self, cards: &[&str], force: bool) -> JobPart {
+    pub(super) fn rebuild(&mut self, cards: &[&str], force: bool) -> JobPart {
         let pass = self.begin_rebuild(cards, force);
         self.finish(pass)
     }

@@ -26,7 +26,7 @@ fn view_with(bench: &mut Bench, map: Option<MapId>) -> Input {
 }
 
 /// The range `(after, upto]`, whose first records are these puts and removals.
-fn batch(after: u64, upto: u64, requests: Vec<Request>) -> Input {
+pub(super) fn batch(after: u64, upto: u64, requests: Vec<Request>) -> Input {
     let record = |(request, offset): (Request, u64)| {
         let op = if let Op::Put { value, .. } = request.op { RecordOp::Put(value) } else { RecordOp::Remove };
         SourceRecord {
@@ -64,7 +64,7 @@ fn scored(nonce: u64, result: Result<()>) -> Input {
     Input::Scored { ticket: Ticket { epoch: Epoch(1), nonce }, result }
 }
 
-fn open(mut map: Payments) -> Payments {
+pub(super) fn open(mut map: Payments) -> Payments {
     let view = view_with(&mut map.bench, Some(PAYMENTS));
     map.input(view);
     map.acknowledge();

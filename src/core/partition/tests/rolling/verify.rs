@@ -11,7 +11,7 @@ impl Payments {
         self.begin(JobTask::Verify { sample: sample.try_into().unwrap() }, stage)
     }
 
-    fn verify(&mut self, stage: JobStage) -> Vec<String> {
+    pub(super) fn verify(&mut self, stage: JobStage) -> Vec<String> {
         let pass = self.begin_verification(stage, 1.0);
         summary(&self.finish(pass).findings)
     }

@@ -12,7 +12,7 @@ use super::{
     AHEAD_MS, Ledger, Verdict, created, ensure,
     windows::{Values, agree, complete, expected, nulls, stored},
 };
-use crate::payments::{self, LATENESS_MS, Payment};
+use crate::payments::{self, Input, LATENESS_MS, Payment};
 
 /// The rows that a job has read.
 #[derive(Default)]
@@ -40,7 +40,7 @@ impl Ledger {
     ) {
         let mut snapshot = Snapshot { as_of, horizon: self.horizon, ..Snapshot::default() };
         for row in rows.iter().map(|row| self.row(row.value())) {
-            let payment = Payment::of(row);
+            let payment = Payment { answer: self.answers.get(&created(row)).copied(), ..Payment::of(row) };
             snapshot.left.extend((created(row) <= as_of).then_some(payment.card));
             // The job's clock may be behind partition time.
             let event = (payment.time <= now + AHEAD_MS).then_some((created(row), payment));
@@ -168,6 +168,16 @@ impl Ledger {
 
         let rows = self.snapshot.rows.get(&card)?;
         let at = rows.iter().position(|(seq, _)| *seq == created)?;
-        Some(expected(stage, &Vec::from_iter(rows[..at].iter().map(|(_, payment)| *payment)), &rows[at].1))
+        let earlier = Vec::from_iter(rows[..at].iter().map(|(_, payment)| *payment));
+        let payment = &rows[at].1;
+        let mut values = expected(stage, &earlier, payment);
+
+        // A row that was answered without a score cannot be told from history, and gets no feature over scores.
+        for (value, feature) in values.iter_mut().zip(payments::STAGES[stage]) {
+            if feature.of == Input::Risk && payment.value(Input::Risk).is_none() {
+                *value = None;
+            }
+        }
+        Some(values)
     }
 }

@@ -4,6 +4,9 @@
 //! The oracle keeps each card's payments in lists, taken from the rows in the log. It reads neither packed
 //! events nor window states. A row that has counted an event which was lost, rejected or committed after it
 //! disagrees with the lists.
+//!
+//! A payment is listed with the score and the decision of the entry that has created it. So a row also
+//! disagrees if it has missed an earlier decision, or counted a score that came later (rule 118).
 
 mod backfill;
 mod reads;
@@ -26,7 +29,7 @@ use windows::{agree, complete, expected, in_time, is_too_late, nulls, stored};
 use super::{Verdict, ensure};
 use crate::{
     cluster::Seen,
-    payments::{self, LATENESS_MS, Payment, STAGES, number},
+    payments::{self, Answer, LATENESS_MS, Payment, STAGES, number},
 };
 
 /// How far an event may be ahead of partition time.
@@ -41,6 +44,8 @@ pub(crate) struct Ledger {
     ready: usize,
     settled: usize,
     cards: BTreeMap<i64, Vec<Version>>,
+    /// The answer to each payment, by the entry that has created it.
+    answers: BTreeMap<Seq, Answer>,
     /// What a backfill has read last.
     snapshot: Snapshot,
     /// The barrier of the last finished pass. Another pass may begin while that one's report is in flight,
@@ -184,10 +189,17 @@ impl Ledger {
                 )
             })?;
         }
+
+        let is_replaced = payment != stated;
+        let answer = Answer::of(row);
+        let payment = Payment { answer: Some(answer), ..payment };
+        let counts_declines = number(row, "declines").is_some_and(|declines| declines > 0.0);
+        self.answers.insert(seq, answer);
+        self.seen.after_declines += u64::from(counts_declines);
         self.seen.payments += 1;
         self.seen.too_late += u64::from(is_too_late(&card.counted[0], &payment));
         card.counted[..self.defined].iter_mut().for_each(|counted| counted.push(payment));
-        card.replaced.extend((payment != stated).then_some(payment));
+        card.replaced.extend(is_replaced.then_some(payment));
         self.store(entry, payment.card, card, Some(payment));
         Ok(())
     }

@@ -26,7 +26,7 @@ impl Ledger {
                 .is_some_and(|first| shows_first_write(&after(at), &first, Payment::of(row).tip, values)),
             None => {
                 let tip = self.stated(op).and_then(|payment| payment.tip);
-                let payment = Payment { amount: 0, card, time: row.i64(2).unwrap(), tip };
+                let payment = Payment { amount: 0, card, time: row.i64(2).unwrap(), tip, answer: None };
                 let known = versions.partition_point(|version| version.seq <= asked);
                 (known..=versions.len()).any(|changes| after(changes).allows(0, &payment, &values, None))
             }

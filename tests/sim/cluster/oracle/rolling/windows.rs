@@ -60,10 +60,10 @@ fn value(feature: &Feature, earlier: &[Payment], payment: &Payment) -> Option<f6
     let mut counted: Vec<_> = in_window.filter(|other| other.amount < SMALL || !feature.only_small).collect();
     counted.sort_by_key(|other| other.time);
     let Some(aggregate) = feature.aggregate else { return Some(counted.len() as f64) };
-    let tips: Vec<i64> = counted.iter().filter_map(|other| other.tip).collect();
-    let mut numbers = tips.iter().map(|tip| *tip as f64);
-    let n = tips.len() as f64;
-    let sum = tips.iter().sum::<i64>() as f64;
+    let values: Vec<i64> = counted.iter().filter_map(|other| other.value(feature.of)).collect();
+    let mut numbers = values.iter().map(|value| *value as f64);
+    let n = values.len() as f64;
+    let sum = values.iter().sum::<i64>() as f64;
     match aggregate {
         "count" => Some(n),
         "sum" => Some(sum),
@@ -75,14 +75,14 @@ fn value(feature: &Feature, earlier: &[Payment], payment: &Payment) -> Option<f6
         "max" => numbers.reduce(f64::max),
         "first" => numbers.next(),
         "last" => numbers.next_back(),
-        "distinct" => Some(tips.iter().collect::<BTreeSet<_>>().len() as f64),
-        "unseen" => payment.tip.map(|tip| f64::from(!tips.contains(&tip))),
+        "distinct" => Some(values.iter().collect::<BTreeSet<_>>().len() as f64),
+        "unseen" => payment.tip.map(|tip| f64::from(!values.contains(&tip))),
         "sequence" => (counted.len() >= N).then(|| padded_sequence(&counted)),
         "padded sequence" => Some(padded_sequence(&counted)),
         "decayed sum" => Some(decayed_sum(&counted, payment, |tip| tip)),
         "decayed mean" => (n > 0.0)
             .then(|| decayed_sum(&counted, payment, |tip| tip) / decayed_sum(&counted, payment, |_| 1.0)),
-        "quantile" => quantile(tips),
+        "quantile" => quantile(values),
         other => panic!("no aggregate is called {other}"),
     }
 }

@@ -62,7 +62,7 @@ function task(job) {
 
 function progress({ map, state, done, total, rejected, kept_for_decisions: kept, uncounted_rows: uncounted }) {
   if (done == null) return html`<span class="null">needs read:${map}</span>`;
-  return html`<${Meter} share=${state === "done" ? 1 : done / (total || 1)} />${count(done)} of ${count(total)}${rejected > 0 && `, ${count(rejected)} rejected`}${kept > 0 && `, ${count(kept)} not rescored because they have a decision`}${uncounted > 0 && `, ${count(uncounted)} corrected (rebuild the rolling features to include the corrections)`}`;
+  return html`<${Meter} share=${state === "done" ? 1 : done / (total || 1)} />${count(done)} of ${count(total)}${rejected > 0 && `, ${count(rejected)} rejected`}${kept > 0 && `, ${count(kept)} not rescored because a decision or a window has used their score`}${uncounted > 0 && `, ${count(uncounted)} corrected (rebuild the rolling features to include the corrections)`}`;
 }
 
 function actions({ job, map, state, backtest }) {
