@@ -66,7 +66,7 @@ class Score(Definition):
 
 
 class Computed(Definition):
-    """A column that Embergrid computes from the row's other columns, including features.
+    """A column that Embergrid computes from the row's other columns, including features and scores.
 
     Attributes:
         expr: A SQL expression. If it fails on a row, the value is null.

@@ -97,7 +97,7 @@ pub struct LookupSpec {
 pub struct ComputedSpec {
     /// The name of the column.
     pub name: String,
-    /// A SQL expression over other columns and features of the row. If it fails, the value is null.
+    /// A SQL expression over other columns, features and scores of the row. If it fails, the value is null.
     pub expr: String,
 }
 

@@ -14,7 +14,7 @@ use embergrid_catalog::{Binding, Catalog, Command, Map, RolloutChange, RolloutCo
 use embergrid_types::{Error, Result};
 
 use super::{
-    Compiled, Decider, RolloutLabel, TrafficSplit, chain, compile, feedback, reasons, rollback, unstored,
+    Compiled, Decider, RolloutLabel, TrafficSplit, chain, compile, computed, feedback, reasons, rollback, unstored,
     vectors,
 };
 
@@ -127,7 +127,8 @@ fn check_changed_maps(before: &Catalog, after: &Catalog) -> Result<()> {
             continue;
         }
 
-        compile_all(after, map)?;
+        let models = compile_all(after, map)?;
+        computed::check_order(after, map, &models)?;
         for binding in after.bindings_of(map.id) {
             Decider::compile(after, binding)?;
             reasons::check_selection(after, binding)?;

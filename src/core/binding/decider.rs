@@ -23,7 +23,10 @@ use embergrid_api::resource::{
 };
 use embergrid_base::row::{CONTEXT, Kind, RowRef, Schema};
 use embergrid_catalog::{Binding, Catalog, Map};
-use embergrid_definitions::expr::{BatchRow, LaneMask, Machine, Periodicity, Predicate, Program, StepBudget};
+use embergrid_definitions::{
+    enrich::ComputedColumns,
+    expr::{BatchRow, LaneMask, Machine, Periodicity, Predicate, Program, StepBudget},
+};
 use embergrid_types::{BindingId, Error, KeyRef, Result};
 
 use super::{Compiled, compile::check_readable};
@@ -48,6 +51,9 @@ pub struct Decider {
     /// The score columns that the rules read, in ascending order. The deciders that serve writes also have
     /// [the scores from which these are computed](Self::with_earlier_scores).
     pub scores: Vec<usize>,
+    /// The columns that the rules read and that are computed from scores. A write has no value for them until
+    /// it is scored, so `inputs` and `scores` have the columns that they are computed from instead.
+    pub computed_from_scores: Vec<usize>,
     /// The columns that only other revisions of the rules read, each with the first and the last of these
     /// revisions. Stored rows may have been decided by them.
     former_inputs: Vec<(usize, RangeInclusive<u32>)>,
@@ -179,23 +185,28 @@ impl Decider {
 
 fn compile_decision(catalog: &Catalog, binding: &Binding, spec: &DecisionSpec) -> Result<Decider> {
     let (map, schema) = map_and_schema(catalog, binding)?;
+    let from_scores = map.shape().computed_from_scores()?;
     let mut conditions = Vec::new();
     for rule in &spec.rules {
-        let condition = compile_rule(catalog, map, schema, rule)
+        let condition = compile_rule(catalog, map, schema, &from_scores, rule)
             .map_err(|error| error.within(format_args!("rule `{}`", rule.name)))?;
         conditions.push(condition);
     }
 
-    let read: BTreeSet<usize> = conditions.iter().flat_map(Predicate::columns).collect();
+    let named: BTreeSet<usize> = conditions.iter().flat_map(Predicate::columns).collect();
+    let read = from_scores.roots(named.iter().copied());
+    let computed_from_scores = named.difference(&read).copied().collect();
+
     let mut former_inputs = Vec::new();
     for (name, revisions) in &binding.read_by_rules {
-        let Some(column) = schema.column(name) else { continue };
-        if read.contains(&column) || schema.columns()[column].is_score {
-            continue;
-        }
-        // The column may have become a label since, and writing a label never changes a decision.
-        if map.enrichment.check_not_label(schema, column).is_ok() {
-            former_inputs.push((column, revisions.clone()));
+        for column in from_scores.roots(schema.column(name)) {
+            if read.contains(&column) || schema.columns()[column].is_score {
+                continue;
+            }
+            // The column may have become a label since, and writing a label never changes a decision.
+            if map.enrichment.check_not_label(schema, column).is_ok() {
+                former_inputs.push((column, revisions.clone()));
+            }
         }
     }
     let (scores, inputs) = read.into_iter().partition(|column| schema.columns()[*column].is_score);
@@ -210,6 +221,7 @@ fn compile_decision(catalog: &Catalog, binding: &Binding, spec: &DecisionSpec) -
         decisions: possible_decisions(spec, binding.revision),
         inputs,
         scores,
+        computed_from_scores,
         former_inputs,
         program: Program::of_rules(schema, &conditions),
         conditions,
@@ -221,9 +233,10 @@ pub(super) fn compile_rule(
     catalog: &Catalog,
     map: &Map,
     schema: &Schema,
+    from_scores: &ComputedColumns,
     rule: &RuleSpec,
 ) -> Result<Predicate> {
-    parse_condition(map, schema, &rule.when, |score| check_awaited(catalog, map, score))
+    parse_condition(map, schema, from_scores, &rule.when, |score| check_awaited(catalog, map, score))
 }
 
 /// The map of a binding, and its present schema.
@@ -261,17 +274,19 @@ pub(super) fn text_column(schema: &Schema, name: &str) -> Result<usize> {
 }
 
 /// Parses a condition that may read only the values that a row has when it is written. `check_score` gets the
-/// name of each score column that it reads, and may reject it.
+/// name of each score column that it reads, directly or through the computed columns `from_scores`, and may
+/// reject it.
 pub(super) fn parse_condition(
     map: &Map,
     schema: &Schema,
+    from_scores: &ComputedColumns,
     text: &str,
     check_score: impl Fn(&str) -> Result<()>,
 ) -> Result<Predicate> {
     let condition = Predicate::parse(text, &map.scope())?;
 
     let active = map.active_columns();
-    for index in condition.columns() {
+    for index in from_scores.roots(condition.columns()) {
         let column = &schema.columns()[index];
         if column.is_score {
             check_score(&column.name)?;

@@ -95,7 +95,7 @@ fn check_rule(
     alone.check()?;
 
     let (map, schema) = map_and_schema(catalog, stable)?;
-    compile_rule(catalog, map, schema, rule)?;
+    compile_rule(catalog, map, schema, &map.shape().computed_from_scores()?, rule)?;
     Ok(())
 }
 

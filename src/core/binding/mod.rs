@@ -21,6 +21,7 @@ mod chain_tests;
 mod codes;
 mod compile;
 mod compiled;
+mod computed;
 mod decider;
 mod draft;
 mod explained;

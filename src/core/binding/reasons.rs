@@ -130,7 +130,7 @@ pub(super) fn check_selection(catalog: &Catalog, binding: &Binding) -> Result<()
         Err(Error::invalid(format!("the column `{column}` would be null when the condition is tested"))
             .hint("select rows by a decision, by this binding's scores, or by those of a `sync` binding"))
     };
-    parse_condition(map, schema, &spec.when, check_score)
+    parse_condition(map, schema, &map.shape().computed_from_scores()?, &spec.when, check_score)
         .map_err(|error| error.within(format_args!("binding `{}`: [reasons]: when", binding.name)))?;
     Ok(())
 }

@@ -66,6 +66,14 @@ impl Pairing {
                 lacking.retain(|other| *other != column);
             }
         }
+
+        // The comparison evaluates the columns that are computed from scores too, so only their inputs count.
+        for (column, expression) in enricher.computed_from_scores.iter() {
+            lacking.retain(|other| *other != column);
+            if expression.columns().any(|input| lacking.contains(&input)) {
+                lacking.push(column);
+            }
+        }
         lacking
     }
 }

@@ -196,6 +196,7 @@ impl Pairing {
     pub fn evaluate(&self, side: &Contender, case: &Case, scores: &[Score]) -> Result<Evaluated<'static>> {
         let row = self.with_scores(case, scores)?.into_owned();
         self.check_finite(&row, side.models())?;
+        let row = side.view.with_computed_from_scores(case.record.key(), &row, drop).unwrap_or(row);
 
         let key = KeyRef::from_packed(case.record.key())?;
         let scored = RowRef::trusted(&self.schema, &row)?;

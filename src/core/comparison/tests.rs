@@ -85,3 +85,18 @@ fn a_row_is_left_out_if_its_score_came_after_its_decision() {
     map.score(2, Ok(0.5));
     assert!(map.backtest(&["a1"]).unwrap_err().to_string().contains("came after their decision"));
 }
+
+#[test]
+fn a_column_that_is_computed_from_scores_is_evaluated_for_the_candidate() {
+    let mut map = Payments::deciding(&[], MODEL, &["risk > 0.9"]);
+    map.begin("a1");
+    map.score(1, Ok(0.5));
+
+    // No backfill has run, so the stored row lacks the column.
+    map.apply(payments(&["computed = [{ name = 'percent', expr = '100 * risk' }]\n"]));
+    map.apply(binding("fraud", MODEL, &["percent > 40 and amount > 0"]));
+    assert_eq!(map.backtest(&["a1"]).unwrap().changed, 1);
+
+    map.apply(binding("fraud", MODEL, &["percent > 60"]));
+    assert_eq!(map.backtest(&["a1"]).unwrap().changed, 0);
+}

@@ -258,6 +258,11 @@ impl Scoring {
         editor.mark(map.decisions_on(binding, before).map(|decider| decider.column));
         let value = editor.finish()?;
 
+        let mut incidents = Vec::new();
+        let computed =
+            map.with_computed_from_scores(before.key(), &value, |incident| incidents.push(incident));
+        let value = computed.unwrap_or(value);
+
         // Record where the new score comes from, and whether the row is owed reasons for it: the features
         // that have moved the score most, which are stored later.
         let mut lineage = lineage_of_others(base, map, binding);
@@ -275,7 +280,8 @@ impl Scoring {
         // The row stays unscored only while it waits for the score of another binding.
         let is_awaited = |other: &Arc<Compiled>| other.id != binding.id && !is_settled(other, base);
         let unscored = base.unscored() && map.bindings.iter().any(is_awaited);
-        Ok(Amendment::new(before, Record::new(&Parts { value: &value, unscored, lineage, ..before.parts() })))
+        let after = Record::new(&Parts { value: &value, unscored, lineage, ..before.parts() });
+        Ok(Amendment { incidents, ..Amendment::new(before, after) })
     }
 
     /// Returns the amendment that records, in a row's lineage, why the model cannot take the row.

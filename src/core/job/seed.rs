@@ -131,7 +131,7 @@ impl Rebase for Seed {
 
 /// Whether any of these columns is a computed one.
 fn computes_any(enricher: &Enricher, names: &[String]) -> bool {
-    enricher.computed.iter().any(|(column, _)| names.contains(&enricher.schema.columns()[column].name))
+    enricher.all_computed().any(|(column, _)| names.contains(&enricher.schema.columns()[column].name))
 }
 
 /// Whether a section has series that were added after the row's events were sent.

@@ -68,7 +68,8 @@ impl Enricher {
 
         // The computed columns come first, because windows over a label may read them.
         let mut compiler = Compiler { map, schema, computed: ComputedColumns::default() };
-        compiler.computed = compiler.computed()?;
+        let (computed, computed_from_scores) = ComputedColumns::split(schema, compiler.computed_layers()?);
+        compiler.computed = computed;
         compiler.check_features(map.rolling.into_iter().flat_map(Rolling::active), Trigger::DecidedRow)?;
         let labels = compiler.labels()?;
         let sections = compiler.sections(other)?;
@@ -83,11 +84,23 @@ impl Enricher {
             labels,
             sections,
             computed: compiler.computed,
+            computed_from_scores,
             context,
             deadline_us: u64::from(enrichment.deadline_ms) * 1000,
             progress: Progress { sent: enrichment.level(schema), filled: enrichment.ready },
             partitions,
         }))
+    }
+}
+
+impl MapShape<'_> {
+    /// Compiles only [`Enricher::computed_from_scores`]. The errors are those of [`Enricher::compile`].
+    pub fn computed_from_scores(self) -> Result<ComputedColumns> {
+        let Some(schema) = self.schema else { return Ok(ComputedColumns::default()) };
+
+        let compiler = Compiler { map: self, schema, computed: ComputedColumns::default() };
+        let (_, from_scores) = ComputedColumns::split(schema, compiler.computed_layers()?);
+        Ok(from_scores)
     }
 }
 
@@ -105,6 +118,7 @@ enum Trigger {
 struct Compiler<'a> {
     map: MapShape<'a>,
     schema: &'a Arc<Schema>,
+    /// The computed columns that read no score.
     computed: ComputedColumns,
 }
 
@@ -211,7 +225,7 @@ impl Compiler<'_> {
 
     /// Compiles the computed columns, and sorts them into layers: each comes one layer after the last
     /// computed column that it reads.
-    fn computed(&self) -> Result<ComputedColumns> {
+    fn computed_layers(&self) -> Result<Vec<Vec<(usize, Expr)>>> {
         let computed: Vec<&Computed> = self.map.enrichment.active_computed().collect();
         let mut compiled = Vec::with_capacity(computed.len());
         for &column in &computed {
@@ -231,7 +245,7 @@ impl Compiler<'_> {
         for (column, depth) in compiled.into_iter().zip(depths) {
             layers[depth].push(column);
         }
-        Ok(ComputedColumns::new(self.schema, layers))
+        Ok(layers)
     }
 
     /// Compiles one computed column. Returns its index in the schema, and its expression.
@@ -241,10 +255,9 @@ impl Compiler<'_> {
             self.map.enrichment.check_not_label(self.schema, index)?;
 
             let column = &self.schema.columns()[index];
-            if column.is_score || column.is_hidden() {
-                let what = if column.is_score { "a score" } else { "hidden" };
-                return Err(Error::invalid(format!("the column `{}` is {what}", column.name)).hint(
-                    "a computed column can read written columns, rolling features, context and other \
+            if column.is_hidden() {
+                return Err(Error::invalid(format!("the column `{}` is hidden", column.name)).hint(
+                    "a computed column can read written columns, rolling features, context, scores and other \
                      computed columns",
                 ));
             }

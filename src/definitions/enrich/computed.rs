@@ -4,6 +4,9 @@
 //! models score the row. One computed column may read another, so they are sorted into layers, and the row is
 //! repacked after each layer.
 //!
+//! The columns that read a score, directly or through others, form a set of their own. It is evaluated after
+//! the models and before the decision rules, and again whenever a score of the stored row changes.
+//!
 //! By then, rolling windows may have counted the row, so an expression that fails cannot reject the write any
 //! more. Its column is flagged as *missing* instead. Unlike a null, that says that a value should be there
 //! and could not be had, which makes decision rules fall back. The flag spreads to every computed column that
@@ -36,7 +39,7 @@ pub struct ComputedColumns {
 
 impl ComputedColumns {
     /// Compiles layers of columns.
-    pub(super) fn new(schema: &Schema, layers: Vec<Vec<(usize, Expr)>>) -> Self {
+    fn new(schema: &Schema, layers: Vec<Vec<(usize, Expr)>>) -> Self {
         let mut programs = Vec::with_capacity(layers.len());
         for layer in &layers {
             let expressions: Vec<&Expr> = layer.iter().map(|(_, expression)| expression).collect();
@@ -45,7 +48,29 @@ impl ComputedColumns {
         ComputedColumns { layers, programs }
     }
 
+    /// Compiles layers of columns as two sets: those that read no score, and those that are computed from
+    /// scores.
+    pub(super) fn split(schema: &Schema, layers: Vec<Vec<(usize, Expr)>>) -> (Self, Self) {
+        let mut before_scores = Vec::new();
+        let mut from_scores: Vec<Vec<(usize, Expr)>> = Vec::new();
+        for layer in layers {
+            let follows_scores = |input: usize| {
+                schema.columns()[input].is_score
+                    || from_scores.iter().flatten().any(|(column, _)| *column == input)
+            };
+            let (later, earlier): (Vec<_>, Vec<_>) =
+                layer.into_iter().partition(|(_, expression)| expression.columns().any(follows_scores));
+            before_scores.push(earlier);
+            from_scores.push(later);
+        }
+
+        before_scores.retain(|layer| !layer.is_empty());
+        from_scores.retain(|layer| !layer.is_empty());
+        (ComputedColumns::new(schema, before_scores), ComputedColumns::new(schema, from_scores))
+    }
+
     /// Whether there are none.
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.layers.is_empty()
     }
@@ -79,7 +104,7 @@ impl ComputedColumns {
 
     /// Replaces each computed column among `columns` by the columns that it reads, until no computed one is
     /// left.
-    pub(super) fn roots(&self, columns: impl IntoIterator<Item = usize>) -> BTreeSet<usize> {
+    pub fn roots(&self, columns: impl IntoIterator<Item = usize>) -> BTreeSet<usize> {
         let mut roots: BTreeSet<usize> = columns.into_iter().collect();
         for (column, expression) in self.layers.iter().rev().flatten() {
             if roots.remove(column) {

@@ -18,7 +18,7 @@ use embergrid_base::{
 use embergrid_types::{Key, MapId, PartitionId, Result, SchemaId, Timestamp};
 
 use super::{ComputedColumns, Labels, Section, SectionEvent, Windows};
-use crate::expr::RowInput;
+use crate::expr::{Expr, RowInput};
 
 /// The labels, the context and the computed columns of a map, compiled for one schema.
 #[derive(Debug)]
@@ -33,8 +33,10 @@ pub struct Enricher {
     /// out. Retired windows stay, because their layouts are needed to read the summaries of events (window
     /// states) that are still stored.
     pub sections: Vec<Section>,
-    /// The computed columns.
+    /// The computed columns that read no score. They are evaluated before the models.
     pub computed: ComputedColumns,
+    /// The computed columns that read a score, directly or through others.
+    pub computed_from_scores: ComputedColumns,
     /// The hidden columns, or `None` if the map has never had a section.
     pub context: Option<ContextColumns>,
     /// The longest wait of a write for its reads, and again for the delivery of its events, in microseconds.
@@ -118,6 +120,11 @@ impl Enricher {
         self.active().filter_map(|section| Some((section, section.windows()?)))
     }
 
+    /// All computed columns with their expressions, each after those that it reads.
+    pub fn all_computed(&self) -> impl Iterator<Item = (usize, &Expr)> {
+        self.computed.iter().chain(self.computed_from_scores.iter())
+    }
+
     /// The columns that a context column or a computed column is directly derived from, apart from the event
     /// time and labels. Empty for any other column.
     pub fn inputs_of(&self, column: usize) -> impl Iterator<Item = usize> + '_ {
@@ -133,7 +140,7 @@ impl Enricher {
             section.key.columns().chain(section.entity_columns()).chain(aggregated)
         });
 
-        let computed = self.computed.iter().filter(move |(filled, _)| *filled == column);
+        let computed = self.all_computed().filter(move |(filled, _)| *filled == column);
         of_context.chain(computed.flat_map(|(_, expression)| expression.columns()))
     }
 

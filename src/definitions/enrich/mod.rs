@@ -18,7 +18,8 @@
 //! 2. [`Enricher::events`] and [`Enricher::relabel`] give the events that the windows of other entities are
 //!    to count, and [`Section::key`] gives the key of the record that each section reads.
 //! 3. [`Section::read`] runs at the partition of each such record, and turns it into column values.
-//! 4. [`ComputedColumns::apply`] evaluates the computed columns over all of that.
+//! 4. [`ComputedColumns::apply`] evaluates the computed columns over all of that, and once more after the
+//!    models for those that read scores.
 //!
 //! Numbered rules are those of `src/docs/internals/protocol.md`.
 

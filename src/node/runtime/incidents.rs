@@ -49,7 +49,7 @@ fn label_values(view: &MapView) -> Option<EnrichedMap<'_>> {
         map.sections = enricher.active().map(|section| mask_literals(&section.name)).collect();
         map.has_deliveries = enricher.windows().next().is_some();
         map.has_labels = enricher.labels.iter().next().is_some();
-        map.computed = enricher.computed.iter().map(|(at, _)| columns[at].name.as_str()).collect();
+        map.computed = enricher.all_computed().map(|(at, _)| columns[at].name.as_str()).collect();
     }
     Some(map)
 }

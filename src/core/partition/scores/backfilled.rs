@@ -46,6 +46,8 @@ pub(crate) fn with_features(
     let key = Key::from_packed(old.key())?;
     let computed = map.with_computed(&key, filled, |incident| incidents.push(incident));
     let filled = computed.as_deref().unwrap_or(filled);
+    let from_scores = map.with_computed_from_scores(old.key(), filled, |incident| incidents.push(incident));
+    let filled = from_scores.as_deref().unwrap_or(filled);
 
     let before = RowRef::trusted(schema, old.value())?;
     let after = RowRef::trusted(schema, filled)?;
@@ -83,7 +85,9 @@ pub(crate) fn with_features(
     for decider in &map.deciders {
         let is_decided = !before.is_null(decider.column);
         let is_changed = |column: usize| is_redefined(column) || (differs(column) && !before.lacks(column));
-        if is_decided && decider.inputs_for(before).any(is_changed) {
+        let reads_change = decider.inputs_for(before).any(is_changed)
+            || decider.computed_from_scores.iter().copied().any(is_redefined);
+        if is_decided && reads_change {
             editor.mark([decider.column]);
         }
     }
@@ -98,5 +102,13 @@ pub(crate) fn with_features(
     // rests on.
     let is_void =
         |column: usize| voided.iter().filter_map(|id| map.owner(*id)).any(|binding| binding.fills(column));
-    map.without_later_scores(&new, is_void, false)
+    let new = map.without_later_scores(&new, is_void, false)?;
+
+    // The columns that were computed from void scores are missing until those are there again.
+    if !voided.is_empty()
+        && let Some(value) = map.with_computed_from_scores(new.key(), new.value(), drop)
+    {
+        return Ok(Record::new(&Parts { value: &value, ..new.parts() }));
+    }
+    Ok(new)
 }

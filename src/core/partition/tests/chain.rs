@@ -1,4 +1,4 @@
-//! Rule 102: a later score follows the earlier one that it reads.
+//! Rules 102 and 68: a later score, and a computed column, follow the scores that they read.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use embergrid_types::{Epoch, Error, JobId, Timestamp};
 
 use super::bench::{Bench, job_batch, op};
 use crate::{
-    binding::{OutputPlan, Score, ScoreValue},
+    binding::{OutputPlan, Score, ScoreValue, admit},
     job::score::Scoring,
     partition::{Input, MapView, Op, PutMode, ReplayMode, Ticket, with_features},
     store::Record,
@@ -180,8 +180,9 @@ impl Chain {
         let row = RowRef::new(map.map.schema().unwrap(), record.value()).unwrap();
         let shown =
             |at| format!("{}{}", row.value(at), if row.is_stale(at) { "*" } else { "" }).replace('"', "");
+        let first_score = row.schema().require("first").unwrap();
         let causes = map.unscored(&record).map(|unscored| unscored.cause.name().to_owned());
-        Vec::from_iter((3..6).map(shown).chain(causes)).join(" ")
+        Vec::from_iter((first_score..first_score + 3).map(shown).chain(causes)).join(" ")
     }
 }
 
@@ -442,4 +443,122 @@ fn a_rejection_replaces_the_later_score_of_a_former_definition() {
     chain.answer("first", Err(Error::invalid("no")));
     chain.answer("second", Err(Error::invalid("no")));
     assert_eq!(chain.row(), "null null null rejected rejected");
+}
+
+/// `blend` is the mean of the two scores, and `total` adds the column `note` to it.
+const COMPUTED: &str = "computed = [{ name = 'total', expr = 'blend + note' }, { name = 'blend', expr = '(first + second) / 2' }]";
+
+impl Chain {
+    /// Here neither binding reads the score of the other.
+    fn computing(first: &str, second: &str) -> Self {
+        let mut chain = Chain::unbound();
+        chain.apply(&format!("{MAP}\n{COMPUTED}"));
+        for (name, options) in [("first", first), ("second", second)] {
+            chain.apply(&format!(
+                "[binding.{name}]\nmap = 'tickets'\nmodel = 'fraud@champion'\noutputs = {{ {name} = 'p' }}\n{options}"
+            ));
+        }
+        chain
+    }
+
+    /// The column `total` of the committed row; none if it is missing.
+    fn total(&self) -> Option<f64> {
+        total(&self.map(), &self.record().unwrap())
+    }
+
+    fn rejection(&self, text: &str) -> String {
+        admit(&self.bench.catalog, &command(text)).map(drop).unwrap_err().message.into_owned()
+    }
+}
+
+fn total(map: &MapView, record: &Record) -> Option<f64> {
+    let row = RowRef::new(map.map.schema().unwrap(), record.value()).unwrap();
+    let column = row.schema().require("total").unwrap();
+    assert_eq!(row.lacks(column), row.is_null(column));
+    row.value(column).as_f64()
+}
+
+#[test]
+fn a_computed_column_follows_late_renewed_and_kept_scores() {
+    let mut chain = Chain::computing("", ASYNC);
+    chain.put(PutMode::Always);
+    chain.answer("first", Ok(1.0));
+    assert_eq!(chain.total(), None);
+    chain.tick(1);
+    chain.answer("second", Ok(3.0));
+    assert_eq!(chain.total(), Some(3.0));
+
+    chain.job("first", 5.0);
+    assert_eq!(chain.total(), Some(5.0));
+    assert_eq!(chain.raise("note"), NOTHING);
+    assert_eq!(chain.total(), Some(6.0));
+
+    chain.raise("amount");
+    chain.answer("first", Ok(7.0));
+    assert_eq!(chain.total(), None);
+}
+
+#[test]
+fn a_backfill_computes_an_added_column_from_the_scores_that_stay() {
+    let mut chain = Chain::scored("", "");
+    chain.apply(&format!("{MAP}\n{COMPUTED}"));
+    assert_eq!(chain.total(), None);
+
+    let map = chain.map();
+    let old = chain.record().unwrap();
+    let backfilled = |values: &[(usize, Scalar<'_>)]| {
+        let filled = with_scores(map.map.schema().unwrap(), old.value(), values).unwrap();
+        total(&map, &with_features(&map, &old, &filled, ReplayMode::Fill, &mut Vec::new()).unwrap())
+    };
+    assert_eq!(backfilled(&[]), Some(2.5));
+    assert_eq!(backfilled(&[(0, Scalar::F64(9.0))]), None, "a changed input voids the scores");
+}
+
+#[test]
+fn a_rule_that_reads_a_computed_column_rests_on_its_scores_and_inputs() {
+    let rules = RULES.replace("second > 5", "total > 3");
+    let mut chain = Chain::computing(LENIENT, &rules);
+    chain.put(PutMode::Always);
+    chain.answer("first", Ok(1.0));
+    chain.answer("second", Ok(3.0));
+    assert_eq!(chain.row(), "1 3 go");
+
+    let map = chain.map();
+    let record = chain.record().unwrap();
+    assert!(map.bindings.iter().all(|binding| map.is_behind_decision(binding, &record)));
+    assert_eq!(chain.put(PutMode::Always), NOTHING);
+    assert_eq!(chain.raise("note"), ["second"]);
+    chain.answer("second", Ok(3.0));
+    assert_eq!(chain.row(), "1 3 stop");
+
+    // A late score gives the fallback, which stays.
+    chain.raise("amount");
+    chain.answer("first", Err(Error::overloaded("busy")));
+    chain.answer("second", Ok(3.0));
+    chain.tick(1);
+    chain.answer("first", Ok(9.0));
+    assert_eq!((chain.row().as_str(), chain.total()), ("9 3 ask", Some(8.0)));
+}
+
+#[test]
+fn a_column_is_computed_from_scores_between_the_models_and_the_rules() {
+    let chain = Chain::computing("", &RULES.replace("second > 5", "total > 3"));
+    let first = "[binding.first]\nmap = 'tickets'\nmodel = 'fraud@champion'\noutputs = { first = 'p' }";
+    for (text, expected) in [
+        (
+            format!("{first}\nfeatures = {{ amount = 'total' }}"),
+            "reads `total`, which is computed from scores",
+        ),
+        (format!("{first}\n{ASYNC}"), "the score `first` would come after the decision"),
+        (
+            format!(
+                "{MAP}\n{}",
+                COMPUTED.replace("}]", "}, { name = 'verdict', expr = 'upper(decision)' }]")
+            ),
+            "`verdict` reads `decision`, in which the binding `second` stores a decision",
+        ),
+    ] {
+        let rejection = chain.rejection(&text);
+        assert!(rejection.contains(expected), "{rejection}");
+    }
 }

@@ -212,6 +212,10 @@ impl Rescoring<'_> {
 
         let mut value = Draft::from(base.value().to_vec());
         scores.fill_row_or_reject(map, &mut value, &[]);
+        let report = |incident| effects.push(Effect::Incident(map.map.clone(), incident));
+        if let Some(computed) = map.with_computed_from_scores(record.key(), &value, report) {
+            value = computed.into();
+        }
         if Mutant::LateScoreDecides.is_on() {
             let _ = map.decide(map.deciders.iter(), key.payload(), &mut value);
         }

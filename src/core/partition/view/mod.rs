@@ -39,7 +39,9 @@ use embergrid_definitions::{
     enrich::{Enricher, Incident, Section},
     rolling::{Layout, Plan},
 };
-use embergrid_types::{BindingId, CatalogVersion, ConnectorId, Error, JobId, Key, MapId, Result, SplitId};
+use embergrid_types::{
+    BindingId, CatalogVersion, ConnectorId, Error, JobId, Key, KeyRef, MapId, Result, SplitId,
+};
 use serde::{Deserialize, Serialize};
 
 use self::{
@@ -260,8 +262,8 @@ impl MapView {
         self.latest.is_some() || self.plans().any(|(_, plan)| !plan.is_retired())
     }
 
-    /// The packed row with its computed columns evaluated, which must come after all its other columns are
-    /// set. `report` is called for each expression that fails.
+    /// The packed row with the computed columns that read no score evaluated, which must come after its
+    /// features and its context are set. `report` is called for each expression that fails.
     ///
     /// Returns `None` if the row stays as it is, as in a map without computed columns.
     pub fn with_computed(&self, key: &Key, row: &[u8], mut report: impl FnMut(Incident)) -> Option<Vec<u8>> {
@@ -272,6 +274,24 @@ impl MapView {
 
         let failed = |column: usize| report(Incident::ComputeError(schema.columns()[column].name.clone()));
         computed.apply(schema, key.payload(), row, failed).ok()
+    }
+
+    /// Like [`with_computed`](Self::with_computed), for the columns that are computed from scores. It must
+    /// follow every change of a row's scores (protocol rule 68). `key` is packed.
+    #[inline]
+    pub(crate) fn with_computed_from_scores(
+        &self,
+        key: &[u8],
+        row: &[u8],
+        mut report: impl FnMut(Incident),
+    ) -> Option<Vec<u8>> {
+        let Enricher { schema, computed_from_scores, .. } = &**self.enricher.as_ref()?;
+        if computed_from_scores.is_empty() {
+            return None;
+        }
+
+        let failed = |column: usize| report(Incident::ComputeError(schema.columns()[column].name.clone()));
+        computed_from_scores.apply(schema, KeyRef::from_packed(key).ok()?, row, failed).ok()
     }
 
     /// Computes [`model_inputs`](Self::model_inputs).

@@ -3,6 +3,7 @@
 //! The write arrives with its values, features and context, and has waited for its scores. This stage adds:
 //!
 //! - The new scores, and those that the write keeps of the row that it replaces.
+//! - The columns that are computed from those scores.
 //! - The *decisions*, which the rules of a binding (which ties a model to a map) derive from the row and its
 //!   scores (protocol rule 78).
 //! - The *lineage*, which records the binding and model version behind each score.
@@ -179,6 +180,16 @@ impl Assembly<'_> {
             write.kept.fill_row(map, row, write.old.as_ref())?;
             scores.fill_row(map, row, &[])?;
         }
+
+        let report = |incident| {
+            if op.policy.is_counted {
+                effects.push(Effect::Incident(map.map.clone(), incident));
+            }
+        };
+        if let Some(computed) = map.with_computed_from_scores(key, row, report) {
+            *row = computed.into();
+        }
+
         self.add_decisions(row, effects)?;
         remove_unstored(op, map, row)?;
 

@@ -1,7 +1,7 @@
 //! The stage `Compute`: evaluates the computed columns of a row, and chooses the revision that scores it.
 //!
 //! Computed columns are expressions over the row's other columns, including its features and its context, so
-//! they come after those.
+//! they come after those. The ones that read scores are left to `Assemble`.
 //!
 //! A *binding* ties a model to a map. During a rollout, it has a *candidate* revision beside the *stable*
 //! one. As a *canary*, the candidate serves a share of the entities. A write is scored and decided wholly by

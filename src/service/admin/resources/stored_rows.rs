@@ -149,7 +149,8 @@ pub(super) fn warn_of_readers(
             let name = &*decider.name;
             inputs.entry(name).or_default().extend(&decider.inputs);
 
-            if let Some(names) = among(schema, decider.inputs.iter().copied(), &redefined) {
+            let read = decider.inputs.iter().chain(&decider.computed_from_scores);
+            if let Some(names) = among(schema, read.copied(), &redefined) {
                 applied.changes.push(format!(
                     "warning: the rules of `{name}` read {names}: check their thresholds against the new definition"
                 ));

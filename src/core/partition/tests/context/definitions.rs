@@ -300,7 +300,6 @@ fn expressions_and_lookups_are_checked_against_the_catalog() {
         ("extract(hour from at)", "hour + 1", "computed columns form a cycle: `hour` -> `hour`"),
         ("amount / ", "amuont / ", "computed column `ratio`: there is no column `amuont`"),
         ("hour from at", "hour from now()", "now()"),
-        ("extract(hour from at)", "malignant", "the column `malignant` is a score"),
         ("extract(hour from at)", "__context", "the column `__context` is hidden"),
         ("extract(hour from at)", "null", "`null` is always null"),
         (
