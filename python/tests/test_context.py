@@ -97,6 +97,20 @@ def test_a_lookup_copies_columns_and_says_whether_it_found_the_row(grid, name):
     grid.drop_map(name)
 
 
+def test_a_lookup_reads_the_windows_of_another_map(grid, name):
+    logins = pd.DataFrame({"id": range(3), "user": ["a", "a", "b"], "time": NOW - MINUTE})
+    rolling = Rolling(entity="user", time="time", features=[Count("tries", over="1h")])
+    grid.create_map(f"{name}-logins", key=Key("id", "i64"), sample=logins, rolling=rolling).put_all(logins)
+    lookup = Lookup("logins", windows=f"{name}-logins.user", key="buyer", columns=["tries"])
+    orders = pd.DataFrame({"id": range(3), "buyer": ["a", "c", None]})
+    context = Context(deadline="60s", lookups=[lookup])
+    stored = grid.create_map(name, key=Key("id", "i64"), sample=orders, context=context)
+    stored.put_all(orders)
+    found = [(row["logins"], row["logins_tries"]) for row in map(stored.get, range(3))]
+    assert found == [(True, 2), (True, 0), (False, None)]
+    grid.drop_map(name)
+
+
 @pytest.mark.parametrize(
     "changes",
     [

@@ -401,6 +401,10 @@ mutants! {
     ReplayIgnoresHorizon,
     /// Rule 67: a replay that is no recompute fills in missed windows.
     ReplayFillsMissed,
+    /// Rule 61: a lookup of another map's windows reads them as of now, and not at its row's event time.
+    LookupIgnoresEventTime,
+    /// Rule 67: a replay lets a row see the events of another map that became known at the same time.
+    ReplayedLookupSeesTies,
     /// Rule 91: the journal of a rebuild lacks the events from other partitions.
     RebuildMissesDeliveries,
     /// Rule 91: a rebuild folds a journalled event although it has read it from its row.

@@ -225,6 +225,8 @@ fn context_counts_each_event_once(extent: Extent) -> Verdict {
         "labels",
         "reversals",
         "lookups",
+        "promised_logins",
+        "replayed_logins",
         "missed_reads",
         "promised",
         "simultaneous",

@@ -93,7 +93,7 @@ pub(crate) const ALTERATIONS: [(&str, u64); 4] =
     [("alterations", 500), ("outdated_writes", 2_000), ("compacted_rows", 20_000), ("redefined_rows", 5_000)];
 
 /// The same in a map with context.
-const CONTEXT: [(&str, u64); 21] = [
+const CONTEXT: [(&str, u64); 23] = [
     ("promotions", 250),
     ("handed_over", 400),
     ("fills", 1_000),
@@ -103,6 +103,8 @@ const CONTEXT: [(&str, u64); 21] = [
     ("feature_reads", 8_000),
     ("labels", 20_000),
     ("lookups", 70_000),
+    ("promised_logins", 30_000),
+    ("replayed_logins", 15_000),
     ("missed_reads", 4_000),
     ("promised", 1_500_000),
     ("promised_added", 300_000),

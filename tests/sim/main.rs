@@ -21,8 +21,8 @@
 //! - `--erasures` has an operator who erases the cards and devices of the clients, and recomputes windows
 //!   meanwhile;
 //! - `--alterations` has an operator who relaxes, drops and redefines the columns of the map that clients write;
-//! - `--context` has clients that write events and labels to a map with windows of other entities and a
-//!   lookup;
+//! - `--context` has clients that write events and labels to a map with windows of other entities, and
+//!   lookups of another map's rows and windows;
 //! - `--connectors` has a source that writes a scored map, and two sinks that follow it;
 //! - `--upstream` has that source read a table whose rows keep changing, into a map of events whose features
 //!   get copies;
@@ -54,6 +54,7 @@ mod dice;
 mod floors;
 mod grid;
 mod linear;
+mod logins;
 mod modes;
 #[cfg(feature = "mutants")]
 mod mutants;

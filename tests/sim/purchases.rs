@@ -1,4 +1,4 @@
-//! The map with context, and the map that it looks up.
+//! The map with context, and the map whose rows it looks up. It also looks up the windows of `logins`.
 //!
 //! Each purchase has a weight for each of its entities: a power of 4 that no other purchase of that entity
 //! has. So a sum of weights, written in base 4, says how often each event was counted.
@@ -8,7 +8,7 @@ use embergrid_base::row::{Builder, RowRef, Scalar, Schema};
 use embergrid_catalog::{Command, Map};
 use embergrid_types::Timestamp;
 
-use crate::{dice::Dice, grid};
+use crate::{dice::Dice, grid, logins};
 
 pub(crate) const MAP: &str = "purchases";
 pub(crate) const CUSTOMERS: &str = "customers";
@@ -133,7 +133,7 @@ impl Purchase {
     }
 }
 
-/// Both maps, rules over the context and, in half of the runs, a binding whose model reads the context.
+/// The three maps, rules over the context and, in half of the runs, a binding whose model reads the context.
 pub(crate) fn birth(dice: &mut Dice) -> Vec<Command> {
     let customers = format!(
         "format = 1
@@ -155,6 +155,7 @@ pub(crate) fn birth(dice: &mut Dice) -> Vec<Command> {
     );
     let mut commands = vec![
         Command::apply_map(&MapSpec::parse_file("customers.toml", &customers).unwrap()),
+        logins::define(),
         define(dice.one_of(&[10, 50, 50, 1_000]), false),
         Command::apply_binding(&BindingFile::parse("policy.toml", &rules).unwrap()),
     ];
@@ -179,6 +180,7 @@ pub(crate) fn define(deadline_ms: u32, has_added: bool) -> Command {
         format!("[[context.windows]]\nentity = '{}'\n{on}\nfeatures = [{features}]\n", first.entity)
     };
     let sections: String = SERIES.iter().filter(|series| !series.is_added).map(section).collect();
+    let logins = logins::lookup(has_added);
     let text = format!(
         "format = 1
         map = '{MAP}'
@@ -213,7 +215,8 @@ pub(crate) fn define(deadline_ms: u32, has_added: bool) -> Command {
         name = 'customer'
         map = '{CUSTOMERS}'
         key = 'customer_id'
-        columns = ['amount']"
+        columns = ['amount']
+        {logins}"
     );
     Command::apply_map(&MapSpec::parse_file("purchases.toml", &text).unwrap())
 }

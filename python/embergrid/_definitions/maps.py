@@ -168,23 +168,27 @@ class Windows(Definition):
 
 
 class Lookup(Definition):
-    """Copies columns from a row of another map, like a join by key.
+    """Copies columns from a row of another map, like a join by key, or features from that map's windows.
 
     Attributes:
-        name: The name of a `bool` column that says whether the row was found.
-        map: The other map.
-        key: The key in the other map: a column or a SQL expression.
-        columns: The columns to copy, each as `NAME_COLUMN`.
+        name: The name of a `bool` column that says whether the row was found. With `windows`, it is true unless the
+            key is null.
+        map: The map to read a row from. Give either this or `windows`.
+        windows: The windows to read features from, as `MAP.ENTITY`. They are read at the row's event time.
+        key: The key in the other map, or the entity of its windows: a column or a SQL expression.
+        columns: The columns or features to copy, each as `NAME_COLUMN`.
         static: Whether the other map's rows never change, so that a backfill may give their values to old rows.
 
     Example::
 
         Lookup("shop", map="merchants", key="merchant", columns=["country"])  # adds `shop` and `shop_country`
+        Lookup("logins", windows="logins.user", key="customer", columns=["failed_1h"])
     """
 
     name: str
     _: KW_ONLY
-    map: str
+    map: str | None = None
+    windows: str | None = None
     key: str
     columns: Sequence[str] = ()
     static: bool = False

@@ -57,8 +57,8 @@ pub enum Check {
     Rows,
     /// The live window states of all entities, against a rebuild.
     States,
-    /// The stored windows of other entities, against a replay. They may differ for events that were in flight
-    /// together, and raise no alert.
+    /// The stored windows of other entities and other maps, against a replay. They may differ for events that
+    /// were in flight together, and raise no alert.
     Context,
 }
 

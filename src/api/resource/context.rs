@@ -11,7 +11,7 @@
 use std::collections::BTreeSet;
 
 use embergrid_base::row::{
-    Column, Kind, MAX_COLUMNS, Schema,
+    Column, Kind, MAX_COLUMNS, Schema, WindowsName,
     enrichment::{
         Computed, DEFAULT_DEADLINE_MS, Enrichment, Lookup, MAX_COMPUTED, MAX_DEADLINE_MS, MAX_SECTIONS,
         Section, Windows,
@@ -41,8 +41,8 @@ pub struct ContextSpec {
     /// Rolling features of other entities. They use the `time`, `lateness` and `keep` of `rolling`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub windows: Vec<WindowsSpec>,
-    /// Lookups, which copy columns from a row of another map. If you remove one, stored rows keep their
-    /// values and new rows get null.
+    /// Lookups, which copy columns from a row of another map, or features from its windows. If you remove
+    /// one, stored rows keep their values and new rows get null.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lookups: Vec<LookupSpec>,
 }
@@ -72,17 +72,25 @@ pub struct WindowsSpec {
     pub features: Vec<FeatureSpec>,
 }
 
-/// Columns of the row that another map has under a key.
+/// Columns of the row that another map has under a key, or features of the windows that it keeps for an
+/// entity.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LookupSpec {
     /// The name of the lookup. It is also the name of a `bool` column that says whether a row was found.
+    /// With `windows`, that column is true unless the key is null.
     pub name: String,
-    /// The map to read from. It must have a `key` without an affinity.
-    pub map: String,
-    /// The key to look up: a column or a SQL expression. A null key finds no row.
+    /// The map to read a row from. It must have a `key` without an affinity. Set either this or `windows`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub map: Option<String>,
+    /// The windows to read features from, as `MAP.ENTITY`. For example, `logins.user` names the windows that
+    /// the map `logins` keeps for its entity `user`. They are read at the row's event time, or as of now if
+    /// this map has no `rolling`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub windows: Option<String>,
+    /// The key or the entity to look up: a column or a SQL expression. A null key finds nothing.
     pub key: String,
-    /// The columns to copy. For example, the lookup `customer` copies `age` to `customer_age`.
+    /// The columns or features to copy. For example, the lookup `customer` copies `age` to `customer_age`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub columns: Vec<String>,
     /// Set this to true if the rows of the other map never change. A backfill may then copy their values into
@@ -117,7 +125,8 @@ impl ContextSpec {
         };
         let lookup = |lookup: &Lookup| LookupSpec {
             name: lookup.name.clone(),
-            map: lookup.map.clone(),
+            map: if lookup.entity.is_none() { Some(lookup.map.clone()) } else { None },
+            windows: lookup.windows_name().as_ref().map(WindowsName::to_string),
             key: lookup.key.clone(),
             columns: lookup.columns.clone(),
             is_static: lookup.is_static,
@@ -282,15 +291,35 @@ impl Checker<'_> {
 
     fn lookup(&mut self, spec: &LookupSpec) -> Result<Lookup> {
         claim(&mut self.names, &spec.name)?;
-        check_name("map", &spec.map)?;
-        if spec.map == self.map {
-            return Err(Error::invalid("a map cannot look itself up").hint("name another map"));
+        let (map, entity) = match (&spec.map, &spec.windows) {
+            (Some(map), None) => {
+                check_name("map", map)?;
+                (map.clone(), None)
+            }
+            (None, Some(windows)) => {
+                let name: WindowsName = windows.parse()?;
+                check_windows_lookup(spec)?;
+                (name.map, Some(name.entity))
+            }
+            (None, None) | (Some(_), Some(_)) => {
+                return Err(Error::invalid("a lookup needs either `map` or `windows`").hint(
+                    "write `map = \"customers\"` to read a row, or `windows = \"logins.user\"` to read features",
+                ));
+            }
+        };
+        if map == self.map {
+            let hint = match entity {
+                Some(_) => "to read its own windows by another key, use `read_by` under [[context.windows]]",
+                None => "name another map",
+            };
+            return Err(Error::invalid("a map cannot look itself up").hint(hint));
         }
         check_expression_length(&spec.key)?;
 
         let mut lookup = Lookup {
             name: spec.name.clone(),
-            map: spec.map.clone(),
+            map,
+            entity,
             key: spec.key.clone(),
             columns: Vec::new(),
             is_static: spec.is_static,
@@ -321,6 +350,19 @@ impl Checker<'_> {
         self.enrichment.computed.push(computed);
         Ok(())
     }
+}
+
+/// Checks the options of a lookup that has `windows`.
+fn check_windows_lookup(spec: &LookupSpec) -> Result<()> {
+    if spec.is_static {
+        return Err(Error::invalid("a lookup of windows cannot be `static`").hint(
+            "leave it out: in a map with [rolling], a backfill computes the values of each row's time",
+        ));
+    }
+    if spec.columns.is_empty() {
+        return Err(Error::invalid("`columns` is empty").hint("list the features to read from the windows"));
+    }
+    Ok(())
 }
 
 /// Adds the name of a derived column to those that are in use.

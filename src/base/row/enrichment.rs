@@ -16,7 +16,7 @@ use embergrid_types::{Error, Result, SchemaId, Timestamp, shown_name};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Kind, LABELS_ADMITTED, LABELS_SENT, Schema,
+    Kind, LABELS_ADMITTED, LABELS_SENT, Schema, WindowsName,
     label::time_columns,
     rolling_file::{Feature, Rolling},
 };
@@ -63,7 +63,7 @@ pub struct Enrichment {
 pub enum Section {
     /// Aggregates over the events of another entity.
     Windows(Windows),
-    /// Columns of a row of another map.
+    /// Columns of a row of another map, or features of its windows.
     Lookup(Lookup),
     /// The place of a lookup whose columns were dropped. Reads that are in flight name a section by its
     /// index, so no other may take it.
@@ -84,13 +84,16 @@ pub struct Windows {
     pub features: Vec<Feature>,
 }
 
-/// Columns of the row that another map has under a key.
+/// Columns of the row that another map has under a key, or features of the windows that it keeps for an
+/// entity.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lookup {
     /// The name of the column that says whether the row was found, and the prefix of the others.
     pub name: String,
     /// The name of the other map.
     pub map: String,
+    /// The entity of the other map whose windows are read; none if a row is read.
+    pub entity: Option<String>,
     /// The SQL expression of the key. A null key finds nothing.
     pub key: String,
     /// The columns of the other map that are copied.
@@ -145,11 +148,12 @@ impl Enrichment {
         self.active().filter_map(|(_, section)| section.lookup())
     }
 
-    /// Whether an active lookup covers `asked`: it has the same name, map and key, copies at least the same
-    /// columns, and is static if `asked` is.
+    /// Whether an active lookup covers `asked`: it has the same name, map, entity and key, copies at least
+    /// the same columns, and is static if `asked` is.
     pub fn has_lookup(&self, asked: &Lookup) -> bool {
         self.lookups().any(|known| {
             (&known.name, &known.map, &known.key) == (&asked.name, &asked.map, &asked.key)
+                && known.entity == asked.entity
                 && (known.is_static || !asked.is_static)
                 && asked.columns.iter().all(|column| known.columns.contains(column))
         })
@@ -290,6 +294,11 @@ impl Windows {
 }
 
 impl Lookup {
+    /// The name of the windows that it reads; none if it reads a row.
+    pub fn windows_name(&self) -> Option<WindowsName> {
+        Some(WindowsName { map: self.map.clone(), entity: self.entity.clone()? })
+    }
+
     /// The names of the columns that it fills: its own, then the copies.
     pub fn column_names(&self) -> impl Iterator<Item = String> + '_ {
         std::iter::once(self.name.clone()).chain(self.columns.iter().map(|column| self.copy_of(column)))

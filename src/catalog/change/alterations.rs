@@ -275,6 +275,11 @@ fn copies(before: &Map, after: &Map, lookup: &Lookup) -> Option<String> {
     let added: Vec<String> = lookup.column_names().filter(|name| !known.contains(name)).collect();
     let effect = if lookup.is_static {
         "a job looks up the values for stored rows"
+    } else if after.replayed_lookups().any(|replayed| replayed.name == lookup.name) {
+        "a job computes the values for stored rows from the rows that the other map still has; a value is \
+         missing if its window reaches back to an expired row"
+    } else if lookup.entity.is_some() {
+        "stored rows are not looked up, because without [rolling] they have no event time"
     } else {
         "stored rows are not looked up, because the lookup is not `static`"
     };

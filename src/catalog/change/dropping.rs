@@ -30,7 +30,7 @@ enum Definition<'a> {
     /// A rolling feature, with the settings of its section. One of the map's own entity has none of those.
     Feature { feature: Feature, entity: Option<&'a str>, read_by: Option<&'a str>, on: Option<&'a str> },
     /// A column that a lookup copies or, without `column`, the one that says whether it has found its row.
-    Lookup { name: &'a str, map: &'a str, key: &'a str, column: Option<&'a str> },
+    Lookup { name: &'a str, map: &'a str, entity: Option<&'a str>, key: &'a str, column: Option<&'a str> },
     /// The expression of a computed column.
     Computed(&'a str),
 }
@@ -142,8 +142,13 @@ fn definitions<'a>(
     }
 
     for lookup in enrichment.sections.iter().filter_map(Section::lookup) {
-        let definition =
-            |column| Definition::Lookup { name: &lookup.name, map: &lookup.map, key: &lookup.key, column };
+        let definition = |column| Definition::Lookup {
+            name: &lookup.name,
+            map: &lookup.map,
+            entity: lookup.entity.as_deref(),
+            key: &lookup.key,
+            column,
+        };
         definitions.insert(lookup.name.clone(), definition(None));
         for column in &lookup.columns {
             definitions.insert(lookup.copy_of(column), definition(Some(column)));

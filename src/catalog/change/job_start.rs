@@ -424,7 +424,7 @@ fn start_rebuild(catalog: &mut Catalog, map: &Map, ids: &[MapId], new: NewJob) -
 
 /// Starts a job that compares stored features and live window states with recomputed ones.
 fn start_verification(catalog: &mut Catalog, map: &Map, new: NewJob) -> Change {
-    if map.features().next().is_none() {
+    if !map.has_verifiable_windows() {
         return Err(Error::invalid(format!("the map `{}` has no windows to verify", map.name))
             .hint("declare features under [rolling] or [context] in its spec"));
     }

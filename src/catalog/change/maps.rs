@@ -226,6 +226,13 @@ fn check_looked_up(catalog: &Catalog, map: &Map) -> Result<()> {
                     "apply every map that copies the column in the same command, so that the copies change \
                      with it"));
             }
+
+            // A redefined feature may keep its name and type, and belong to another entity or table.
+            if let Err(error) = map.shape().looked_up_windows(lookup) {
+                let message = format!("a lookup of another map would no longer fit: {}", error.message);
+                return Err(Error::conflict(message)
+                    .hint("apply every map that looks up these windows in the same command"));
+            }
         }
     }
     Ok(())

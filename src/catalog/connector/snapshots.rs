@@ -52,13 +52,20 @@ impl Source {
 }
 
 impl Catalog {
-    /// The source that a backfill waits for, because it has yet to read its table into the job's map.
+    /// The source that a backfill waits for, because it has yet to read its table into the job's map, or into
+    /// a map whose windows that one looks up.
     pub fn awaited_source(&self, job: &Job) -> Option<&Source> {
         if !job.is_backfill() || job.state.is_over() {
             return None;
         }
-        let columns = self.map_by_id(job.map)?.written_columns();
-        self.sources_of(job.map).find(|source| source.spec.table.is_some() && source.filled_columns < columns)
+
+        let own = self.map_by_id(job.map)?;
+        let looked_up = own.replayed_lookups().filter_map(|lookup| self.map(&lookup.map).ok());
+        std::iter::once(own).chain(looked_up).find_map(|map| {
+            let columns = map.written_columns();
+            self.sources_of(map.id)
+                .find(|source| source.spec.table.is_some() && source.filled_columns < columns)
+        })
     }
 
     /// The warnings of an apply that adds columns to an event map, which sources then fill from the present

@@ -103,8 +103,9 @@ impl Catalog {
     pub fn due_verification(&self, map: &Map, now: Timestamp) -> Option<NewJob> {
         let settings = map.rolling.as_ref()?.verify;
         let cadence = Cadence { every_ms: settings.every_ms?, offset_ms: settings.offset_ms };
-        // A map without active features has nothing to verify.
-        map.features().next()?;
+        if !map.has_verifiable_windows() {
+            return None;
+        }
 
         if let Some(last) = self.verifications(map.id).next_back() {
             let is_early = cadence.due_after(last.started_at, now).is_some_and(|due_at| now < due_at);

@@ -106,6 +106,17 @@ impl Map {
         self.rolling.iter().flat_map(Rolling::active).chain(others)
     }
 
+    /// The lookups of other maps' windows that a replay can compute for stored rows. Without `[rolling]`
+    /// there are none, because the rows have no event time.
+    pub fn replayed_lookups(&self) -> impl Iterator<Item = &Lookup> {
+        self.enrichment.lookups().filter(|lookup| lookup.entity.is_some() && self.rolling.is_some())
+    }
+
+    /// Whether its rows have values of windows, its own or another map's, that `job verify` can recompute.
+    pub fn has_verifiable_windows(&self) -> bool {
+        self.features().next().is_some() || self.replayed_lookups().next().is_some()
+    }
+
     /// The name that it shares with its original and with all copies of that: see [`copy_of`](Self::copy_of).
     pub fn original_name(&self) -> &str {
         self.copy_of.as_deref().unwrap_or(&self.name)
@@ -157,8 +168,8 @@ impl Map {
         .hint("keep that column for as long as anything reads it, or drop it together with its copies"))
     }
 
-    /// The names of the active columns that a backfill can compute: features, the columns of static lookups,
-    /// and computed columns.
+    /// The names of the active columns that a backfill can compute: features, the columns of static lookups
+    /// and of [lookups of windows](Self::replayed_lookups), and computed columns.
     pub fn backfillable_columns(&self) -> impl Iterator<Item = String> + '_ {
         self.backfillable().map(|(name, _)| name)
     }
@@ -200,7 +211,8 @@ impl Map {
     /// The name of each backfillable column, with the schema in which it was revived if it had been retired.
     fn backfillable(&self) -> impl Iterator<Item = (String, Option<SchemaId>)> + '_ {
         let features = self.features().map(|feature| (feature.name.clone(), feature.revived_at));
-        let lookups = self.enrichment.lookups().filter(|lookup| lookup.is_static);
+        let lookups =
+            self.enrichment.lookups().filter(|lookup| lookup.is_static).chain(self.replayed_lookups());
         let copies = lookups.flat_map(|lookup| lookup.column_names().map(|name| (name, lookup.revived_at)));
         let computed =
             self.enrichment.active_computed().map(|column| (column.name.clone(), column.revived_at));

@@ -10,7 +10,7 @@ use crate::{
         command::{ConnectorCommand, TaskId},
         placement::ConnectorSupport,
     },
-    job::Job,
+    job::{Job, NewJob},
     state::Catalog,
 };
 
@@ -116,4 +116,21 @@ fn history_has_one_replay_however_often_its_snapshot_begins() {
     let mut without_context = defined(RESOURCES);
     report(&mut without_context, |task| ConnectorCommand::LoadsHistory(task, Timestamp(1)));
     assert_eq!(without_context.jobs().count(), 0);
+}
+
+#[test]
+fn a_backfill_waits_for_the_snapshot_of_a_map_whose_windows_it_looks_up() {
+    let refunds = "
+[map.refunds]
+key = { name = 'id', type = 'i64' }
+columns = [{ name = 'card', type = 'str' }, { name = 'at', type = 'timestamp' }]
+rolling = { entity = 'card', time = 'at' }
+context.lookups = [{ name = 'paid', windows = 'pay.card', key = 'card', columns = ['n'] }]";
+    let mut catalog = defined(&format!("{RESOURCES}{refunds}"));
+    let replay = NewJob::replay(catalog.map("refunds").unwrap(), Timestamp(1)).unwrap();
+    catalog.apply(&Command::StartJob(replay)).unwrap();
+    assert!(is_waiting(&catalog));
+
+    report(&mut catalog, |task| ConnectorCommand::Filled(task, 2));
+    assert!(!is_waiting(&catalog));
 }

@@ -18,10 +18,13 @@ use embergrid_api::resource::{
 };
 use embergrid_base::row::{
     ADMITTED, BACKFILL, CONTEXT, CORRECTED, CREATED, Column, Kind, LABELS_ADMITTED, Schema,
-    enrichment::Section, label::time_columns, schema_file::MapFile,
+    enrichment::{Enrichment, Section},
+    label::time_columns,
+    schema_file::MapFile,
 };
 use embergrid_catalog::{Manifest, ModelVersion, OutputRole, OutputSignature};
 use embergrid_client::Description;
+use embergrid_definitions::{enrich::with_columns, rolling::with_features};
 use embergrid_types::{Error, Result, SchemaId, is_same_class};
 
 use super::output_dir::ALIAS;
@@ -161,7 +164,7 @@ impl Existing {
     /// Finds the maps from which this map copies columns (the lookups of its context), in the cluster or else
     /// in the output directory. The trial, which scores the sample locally, needs their types.
     pub(super) fn find_looked_up(&mut self, env: &CommandEnv, out: &Path, map: &str) -> Result<()> {
-        let lookups = self.spec.iter().flat_map(|spec| &spec.context).flat_map(|section| &section.lookups);
+        let lookups = self.map.iter().flat_map(|file| file.enrichment.lookups());
         let names: BTreeSet<&str> =
             lookups.map(|lookup| lookup.map.as_str()).filter(|name| *name != map).collect();
 
@@ -170,7 +173,7 @@ impl Existing {
             let answer = env.block_on(async { Ok(tokio::time::timeout(CLUSTER_TIMEOUT, asking).await) });
             let found = match answer {
                 Ok(Ok(Some(description))) => Some(described_map(description)),
-                _ => Existing::of_map(out, name)?.map,
+                _ => Existing::of_map(out, name)?.map.map(with_window_columns).transpose()?,
             };
 
             let missing = || {
@@ -255,6 +258,19 @@ fn described_map(map: Description) -> MapFile {
         schema: map.schema.as_deref().cloned(),
         ..MapFile::plain(map.name)
     }
+}
+
+/// Adds the columns of its features to a map from a file, as the cluster would.
+fn with_window_columns(mut map: MapFile) -> Result<MapFile> {
+    if let (Some(schema), Some(rolling)) = (&mut map.schema, &map.rolling) {
+        let sections = map.enrichment.windows().cloned().map(Section::Windows).collect();
+        let windows = Enrichment { sections, ..Enrichment::default() };
+        let no_other = |_: &str| Err(Error::internal("windows look up no map"));
+
+        *schema = with_features(schema, map.key_kind, rolling)?;
+        *schema = with_columns(schema, map.key_kind, Some(rolling), &windows, &no_other)?;
+    }
+    Ok(map)
 }
 
 /// A map with the same key and column types, which depends on no other: clients write all of its columns.

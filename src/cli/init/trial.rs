@@ -10,14 +10,14 @@ use std::{fs::File, sync::Arc};
 use embergrid_api::resource::{binding::BindingFile, map::MapSpec};
 use embergrid_base::{
     load::Fault,
-    row::{Column, RowRef, Writer, scalar_to_json},
+    row::{Column, RowRef, Writer, enrichment::Section, scalar_to_json, schema_file::MapFile},
 };
 use embergrid_catalog::{Catalog, Command, Founding, Manifest, ModelVersion, Node, OutputSignature};
 use embergrid_core::binding::{self, Compiled, OutputPlan, Scores};
 use embergrid_engine::Model;
 use embergrid_node::scoring::{Loaded, Models, Signature, kind_of, score_rows};
 use embergrid_row_files::{Format, Line, Parsed, Shape, WORDS, unreadable};
-use embergrid_types::{Error, NodeId, Result};
+use embergrid_types::{Error, KeyKind, NodeId, Result};
 
 use super::{
     files::Sketch,
@@ -105,6 +105,27 @@ pub(super) fn model_version(sketch: &Sketch<'_>, model: &Model) -> Result<ModelV
     })
 }
 
+/// Turns each lookup of windows into that of a row, in a map of its own, because the `stand_ins` for other
+/// maps have no windows. The trial reads nothing from them: it needs only the types of the copied columns.
+fn replace_windows_lookups(catalog: &mut Catalog, map: &mut MapFile, stand_ins: &[MapFile]) -> Result<()> {
+    for (index, section) in map.enrichment.sections.iter_mut().enumerate() {
+        if let Section::Lookup(lookup) = section
+            && lookup.entity.is_some()
+            && let Some(other) = stand_ins.iter().find(|other| other.map == lookup.map)
+        {
+            let name = format!("windows-of-lookup-{index}");
+            let key_name = other.key_name.clone().or(Some("key".to_owned()));
+            let rows = MapFile { map: name.clone(), key_name, key_kind: Some(KeyKind::I64), ..other.clone() };
+            catalog.apply(&Command::apply_map(&rows))?;
+
+            lookup.map = name;
+            lookup.entity = None;
+            lookup.key = "0".to_owned();
+        }
+    }
+    Ok(())
+}
+
 impl Trial {
     /// Creates the map, adds the model and applies the binding, as a cluster would.
     pub(super) fn new(dir: &OutputDir<'_>, model: &Model) -> Result<Self> {
@@ -130,8 +151,10 @@ impl Trial {
         for map in &sketch.existing.looked_up {
             catalog.apply(&Command::apply_map(map))?;
         }
+        let mut map = MapSpec::parse_file("the schema", &dir.schema.text)?;
+        replace_windows_lookups(&mut catalog, &mut map, &sketch.existing.looked_up)?;
         for command in [
-            Command::apply_map(&MapSpec::parse_file("the schema", &dir.schema.text)?),
+            Command::apply_map(&map),
             Command::AddModel {
                 version: version.clone(),
                 alias: Some(ALIAS.into()),

@@ -152,6 +152,10 @@ fn extended(schema: &Schema, added: Vec<Column>) -> Result<Schema> {
 
 /// The columns that a lookup adds: one that says whether the row was found, and one for each copied column.
 fn lookup_columns(lookup: &Lookup, other: MapShape<'_>) -> Result<Vec<Column>> {
+    // A lookup of windows copies features, which are columns of the other map too. But it cannot read every
+    // column, and this error lists those that it can.
+    other.looked_up_windows(lookup)?;
+
     let mut columns = vec![Column::derived(&lookup.name, Kind::Bool)];
     for name in &lookup.columns {
         let (_, column) = copied(lookup, other, name)?;

@@ -25,8 +25,8 @@ use embergrid_base::row::{
 use embergrid_types::{Error, KeyKind, MapId, Result, shown_name, topological::depths};
 
 use super::{
-    ComputedColumns, ContextColumns, Enricher, Label, Labels, Lookup, Progress, Section, SectionKind,
-    Windows,
+    ComputedColumns, ContextColumns, Enricher, Label, Labels, Lookup, NamedWindows, Progress, Section,
+    SectionKind, Windows, WindowsLookup,
     columns::{copied, cycle_error, filled_by_grid},
 };
 use crate::{
@@ -195,9 +195,14 @@ impl Compiler<'_> {
     }
 
     fn lookup(&self, number: u8, lookup: &definition::Lookup, other: MapShape<'_>) -> Result<Section> {
+        if let Some(windows) = other.looked_up_windows(lookup)? {
+            return self.windows_lookup(number, lookup, other, windows);
+        }
         if other.schema.is_some_and(|schema| schema.affinity().is_some()) {
-            return Err(Error::invalid(format!("the key of the map `{}` has an affinity", lookup.map))
-                .hint("a lookup finds a row by its key alone: look up a map without an affinity"));
+            return Err(Error::invalid(format!("the key of the map `{}` has an affinity", lookup.map)).hint(
+                "a lookup finds a row by its key alone: look up a map without an affinity, or read this \
+                     map's features with `windows = \"MAP.ENTITY\"`",
+            ));
         }
 
         let key = self.map.column_or_expression(&lookup.key)?;
@@ -205,22 +210,50 @@ impl Compiler<'_> {
         check_key(&key, lookup, other.key)?;
 
         let found = self.schema.require(&lookup.name)?;
+        let kind = SectionKind::Lookup(Lookup {
+            map: other.id,
+            schema: other.schema.cloned(),
+            found,
+            columns: self.copied_columns(lookup, other)?,
+            is_static: lookup.is_static,
+            level: lookup.revived_at.unwrap_or(self.schema.columns()[found].since()),
+        });
+        Ok(Section { number, name: lookup.name.clone(), key, kind })
+    }
+
+    fn windows_lookup(
+        &self,
+        number: u8,
+        lookup: &definition::Lookup,
+        other: MapShape<'_>,
+        windows: NamedWindows,
+    ) -> Result<Section> {
+        let key = self.map.column_or_expression(&lookup.key)?;
+        self.check_written(key.columns())?;
+        check_key(&key, lookup, Some(windows.lookup_key_kind()))?;
+
+        let kind = SectionKind::WindowsLookup(Box::new(WindowsLookup {
+            windows,
+            found: self.schema.require(&lookup.name)?,
+            columns: self.copied_columns(lookup, other)?,
+            has_event_time: self.map.rolling.is_some(),
+        }));
+        Ok(Section { number, name: lookup.name.clone(), key, kind })
+    }
+
+    /// The columns of the other map that a lookup copies, each with the column of its copy in this one.
+    fn copied_columns(
+        &self,
+        lookup: &definition::Lookup,
+        other: MapShape<'_>,
+    ) -> Result<Vec<(usize, usize)>> {
         let mut columns = Vec::with_capacity(lookup.columns.len());
         for name in &lookup.columns {
             let (original, _) = copied(lookup, other, name)?;
             let copy = self.schema.require(&lookup.copy_of(name))?;
             columns.push((original, copy));
         }
-
-        let kind = SectionKind::Lookup(Lookup {
-            map: other.id,
-            schema: other.schema.cloned(),
-            found,
-            columns,
-            is_static: lookup.is_static,
-            level: lookup.revived_at.unwrap_or(self.schema.columns()[found].since()),
-        });
-        Ok(Section { number, name: lookup.name.clone(), key, kind })
+        Ok(columns)
     }
 
     /// Compiles the computed columns, and sorts them into layers: each comes one layer after the last
@@ -400,8 +433,8 @@ fn check_entity(entity: &Expr, key: &Expr) -> Result<()> {
     Ok(())
 }
 
-/// Rejects a lookup whose `key` is of another type than the keys of the other map. `expected` is `None` if
-/// that map takes keys of any type.
+/// Rejects a lookup whose `key` is of another type than the keys of the other map, or than the entities of
+/// its windows. `expected` is `None` if that map takes keys of any type.
 fn check_key(key: &Expr, lookup: &definition::Lookup, expected: Option<KeyKind>) -> Result<()> {
     let Some(expected) = expected else {
         return Err(Error::invalid(format!(
@@ -423,9 +456,12 @@ fn check_key(key: &Expr, lookup: &definition::Lookup, expected: Option<KeyKind>)
         KeyKind::Str => ("str", "cast it: `cast(.. as varchar)`"),
         KeyKind::Bytes => ("bytes", "name a column of that type"),
     };
+    let subject = match lookup.windows_name() {
+        Some(name) => format!("the windows `{name}` have entities"),
+        None => format!("the map `{}` has keys", lookup.map),
+    };
     Err(Error::invalid(format!(
-        "the map `{}` has keys of the type {expected}, but `{}` is {}",
-        lookup.map,
+        "{subject} of the type {expected}, but `{}` is {}",
         shown_name(&lookup.key),
         kind_name(key)
     ))

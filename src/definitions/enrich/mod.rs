@@ -6,8 +6,8 @@
 //! - *Labels* are columns whose values become known after the row was scored, such as `is_fraud`. The grid
 //!   records when each `bool` label has changed.
 //! - The *context* is the values that a write reads from other partitions. Each such read is a [`Section`]:
-//!   either the rolling windows of another entity, such as a payment's merchant, or a lookup of a row in
-//!   another map.
+//!   either the rolling windows of another entity, such as a payment's merchant, or a lookup of a row or of
+//!   windows in another map.
 //! - *Computed columns* are stored expressions over the other columns of the row.
 //!
 //! An [`Enricher`] is the compiled form of all three for one schema. It only transforms rows: sending the
@@ -34,6 +34,7 @@ mod labels;
 mod named;
 mod rewrite;
 mod section;
+mod windows_lookup;
 
 pub use admissions::check_admission;
 pub use columns::{with_columns, with_event_columns};
@@ -44,3 +45,4 @@ pub use labels::{Label, Labels};
 pub use named::{Coverage, NamedFeature, NamedWindows};
 pub use rewrite::{Dating, Rewrite};
 pub use section::{Lookup, Section, SectionEvent, SectionKind, Windows};
+pub use windows_lookup::WindowsLookup;

@@ -6,9 +6,9 @@
 //! [`NamedWindows`]. All of them store an entity under its [`entity_key`](embergrid_base::row::entity_key),
 //! in the partition of that key.
 //!
-//! A window state has one *series* for each aggregated value. A series that was added later lacks events until
-//! its backfill, and afterwards still lacks those of rows that had expired. [`Coverage`] describes both gaps,
-//! and a read leaves out every value that they would make too low.
+//! A window state has one *series* for each aggregated value. A series that was added later lacks events
+//! until its backfill, and afterwards still lacks those of rows that had expired. [`Coverage`] describes both
+//! gaps, and a read leaves out every value that they would make too low.
 
 use std::sync::Arc;
 
@@ -103,8 +103,8 @@ impl NamedWindows {
     /// The values of the features at `time`, by their [columns](NamedFeature::column). `record` is what the
     /// [table](Self::table) stores for the entity. An entity without a record has empty windows.
     ///
-    /// Missing values are left out. Returns `None` if the read is too late: further behind the entity's newest
-    /// event than the window state reaches.
+    /// Missing values are left out. Returns `None` if the read is too late: further behind the entity's
+    /// newest event than the window state reaches.
     pub fn read<'a>(
         &'a self,
         record: Option<&'a [u8]>,

@@ -2,7 +2,7 @@
 //!
 //! Each section reads one record. For [`Windows`], that is the *window state* of another entity, such as a
 //! payment's merchant: the stored summary of its events, from which rolling features are read. For a
-//! [`Lookup`], it is a row of another map.
+//! [`Lookup`], it is a row of another map, and for a [`WindowsLookup`] a window state of another map.
 //!
 //! The partition of the written row evaluates [`Section::key`], and asks the partition of that key, which
 //! turns its record into column values with [`Section::read`]. For windows, the row also becomes a
@@ -18,7 +18,7 @@ use std::{ops::Range, sync::Arc};
 use embergrid_base::row::{Kind, RowRef, Scalar, Schema, entity_key, label::BoolLabel};
 use embergrid_types::{Error, Key, KeyRef, MapId, Result, SchemaId, Timestamp};
 
-use super::ComputedColumns;
+use super::{ComputedColumns, WindowsLookup};
 use crate::{
     expr::{Expr, RowInput},
     rolling::{Features, Plan, Untimely, WindowState},
@@ -37,13 +37,15 @@ pub struct Section {
     pub kind: SectionKind,
 }
 
-/// The two kinds of sections.
+/// The kinds of sections.
 #[derive(Debug)]
 pub enum SectionKind {
     /// The window state of an entity.
     Windows(Windows),
     /// A row of another map.
     Lookup(Lookup),
+    /// A window state of another map.
+    WindowsLookup(Box<WindowsLookup>),
 }
 
 /// The windows of another entity.
@@ -98,7 +100,24 @@ impl Section {
     pub fn windows(&self) -> Option<&Windows> {
         match &self.kind {
             SectionKind::Windows(windows) => Some(windows),
-            SectionKind::Lookup(_) => None,
+            SectionKind::Lookup(_) | SectionKind::WindowsLookup(_) => None,
+        }
+    }
+
+    /// Its lookup of another map's windows, if it is one.
+    pub fn windows_lookup(&self) -> Option<&WindowsLookup> {
+        match &self.kind {
+            SectionKind::WindowsLookup(lookup) => Some(lookup),
+            SectionKind::Windows(_) | SectionKind::Lookup(_) => None,
+        }
+    }
+
+    /// The column in which a lookup says whether it has found anything; none for the map's own windows.
+    fn found_column(&self) -> Option<usize> {
+        match &self.kind {
+            SectionKind::Windows(_) => None,
+            SectionKind::Lookup(lookup) => Some(lookup.found),
+            SectionKind::WindowsLookup(lookup) => Some(lookup.found),
         }
     }
 
@@ -129,6 +148,7 @@ impl Section {
         match &self.kind {
             SectionKind::Windows(windows) => windows.id.window_states(),
             SectionKind::Lookup(lookup) => lookup.map,
+            SectionKind::WindowsLookup(lookup) => lookup.windows.table(),
         }
     }
 
@@ -138,11 +158,14 @@ impl Section {
         let len = match &self.kind {
             SectionKind::Windows(windows) => windows.plan.columns.len(),
             SectionKind::Lookup(lookup) => 1 + lookup.columns.len(),
+            SectionKind::WindowsLookup(lookup) => 1 + lookup.columns.len(),
         };
         (0..len).map(|index| match &self.kind {
             SectionKind::Windows(windows) => windows.plan.columns[index],
             SectionKind::Lookup(lookup) if index == 0 => lookup.found,
             SectionKind::Lookup(lookup) => lookup.columns[index - 1].1,
+            SectionKind::WindowsLookup(lookup) if index == 0 => lookup.found,
+            SectionKind::WindowsLookup(lookup) => lookup.columns[index - 1].1,
         })
     }
 
@@ -163,8 +186,8 @@ impl Section {
 
     /// Evaluates the section's key or its entity on a row.
     fn evaluate(&self, expression: &Expr, row: &RowInput<'_>) -> Result<Option<Key>> {
-        // A lookup needs a key of the other map's type. The key of a window state is always bytes, in which
-        // an integer is written in decimal.
+        // The lookup of a row needs a key of the other map's type. The key of a window state is always bytes,
+        // in which an integer is written in decimal.
         let evaluated = expression.with_scalar(row, |value| match (value, &self.kind) {
             (Scalar::I64(number), SectionKind::Lookup(_)) => Key::new(KeyRef::I64(number), None).map(Some),
             (Scalar::Str(text), SectionKind::Lookup(_)) => Key::new(KeyRef::Str(text), None).map(Some),
@@ -232,14 +255,14 @@ impl Section {
 
     /// Whether it is a lookup, and the row says that the other map did not have its key.
     pub fn has_found_nothing(&self, row: RowRef<'_>) -> bool {
-        matches!(&self.kind, SectionKind::Lookup(lookup) if row.value(lookup.found) == Scalar::Bool(false))
+        self.found_column().is_some_and(|found| row.value(found) == Scalar::Bool(false))
     }
 
     /// The values of a row whose key is null: a lookup finds nothing, and all other columns are null.
     pub fn without_key(&self) -> impl Iterator<Item = (usize, Scalar<'_>)> {
-        self.columns().map(move |column| match &self.kind {
-            SectionKind::Lookup(lookup) if lookup.found == column => (column, Scalar::Bool(false)),
-            _ => (column, Scalar::Null),
+        let found = self.found_column();
+        self.columns().map(move |column| {
+            if found == Some(column) { (column, Scalar::Bool(false)) } else { (column, Scalar::Null) }
         })
     }
 
@@ -250,7 +273,8 @@ impl Section {
     /// their backfill, `unseen` without `row`, and columns that a looked-up row lacks.
     ///
     /// Returns `None` if the record cannot be read, or if the event is too late: further behind the entity's
-    /// newest one than the window state reaches (protocol rule 31).
+    /// newest one than the window state reaches (protocol rule 31). A lookup of windows needs to know more
+    /// than its record, and has its own [`WindowsLookup::read`].
     pub fn read<'a>(
         &'a self,
         record: Option<&'a [u8]>,
@@ -271,6 +295,7 @@ impl Section {
                 Some(record) => lookup.read(record),
                 None => Some(self.without_key().collect()),
             },
+            SectionKind::WindowsLookup(_) => None,
         }
     }
 }

@@ -419,6 +419,11 @@ impl Plan {
         self.series.iter().filter(|series| !series.features.is_empty()).flat_map(SeriesPlan::inputs)
     }
 
+    /// The indices of the series that aggregate a column, or select by it.
+    pub fn series_reading(&self, column: usize) -> impl Iterator<Item = usize> + '_ {
+        (0..self.series.len()).filter(move |index| self.series[*index].inputs().any(|input| input == column))
+    }
+
     /// Whether a row lacks a column that the feature in `column` is computed from. If so, the earlier rows
     /// lack it too, and a backfill would take their missing values for nulls.
     pub fn lacks_inputs(&self, row: RowRef<'_>, column: usize) -> bool {

@@ -4,6 +4,7 @@
 mod backfill;
 mod bursts;
 mod interfaces;
+mod logins;
 mod lost;
 mod rebuild;
 mod verify;

@@ -138,6 +138,10 @@ pub(crate) struct Seen {
     pub(crate) reversals: u64,
     /// Lookups that were judged.
     pub(crate) lookups: u64,
+    /// Logins that a live lookup of windows had to count.
+    pub(crate) promised_logins: u64,
+    /// Logins that a replayed one had to count.
+    pub(crate) replayed_logins: u64,
     /// Sections that rows name as missed.
     pub(crate) missed_reads: u64,
     /// Events that were promised to a row, and that it has counted.
@@ -242,7 +246,7 @@ impl Seen {
     }
 
     /// All counts by name, without the trace.
-    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 138] {
+    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 140] {
         [
             ("steps", &mut self.steps),
             ("operations", &mut self.operations),
@@ -329,6 +333,8 @@ impl Seen {
             ("labels", &mut self.labels),
             ("reversals", &mut self.reversals),
             ("lookups", &mut self.lookups),
+            ("promised_logins", &mut self.promised_logins),
+            ("replayed_logins", &mut self.replayed_logins),
             ("missed_reads", &mut self.missed_reads),
             ("promised", &mut self.promised),
             ("promised_added", &mut self.promised_added),

@@ -3,7 +3,7 @@
 //!
 //! A replay computes the features that old rows would have been served. A row has three kinds of them: the
 //! *rolling* features of the map's own entity, the *windows* of other entities, and *lookups*, which copy
-//! columns of another map's row. The last two are the *sections* of its context.
+//! columns of another map's row or features of its windows. The last two are the *sections* of its context.
 //!
 //! With [`ReplayMode::Fill`], a row takes only what it lacks: features that were added after it, or its whole
 //! context if it was loaded as history and has the status `pending`. Values that were served stay, and so do
@@ -22,7 +22,7 @@ use embergrid_base::{
     row::{Editor, RowRef, Scalar, enrichment, enrichment::ContextStatus},
 };
 use embergrid_definitions::{
-    enrich::{Lookup, Progress, Section, SectionKind, Windows},
+    enrich::{Lookup, Progress, Section, SectionKind, Windows, WindowsLookup},
     expr::{RowInput, StepBudget},
 };
 use embergrid_types::{Error, Key, KeyRef, Result, SchemaId, Timestamp};
@@ -53,7 +53,8 @@ impl<'a> Gaps<'a> {
         let takes_values = mode == ReplayMode::Recompute
             || gaps.is_pending()
             || predates_sections
-            || gaps.rolling().next().is_some();
+            || gaps.rolling().next().is_some()
+            || gaps.windows_lookups().next().is_some();
         Ok(takes_values.then_some(gaps))
     }
 
@@ -134,6 +135,22 @@ impl<'a> Gaps<'a> {
         })
     }
 
+    /// The lookups of other maps' windows that the row reads.
+    pub(super) fn windows_lookups(self) -> impl Iterator<Item = (&'a Section, &'a WindowsLookup)> {
+        self.view.windows_lookups().filter(move |(section, lookup)| {
+            lookup.has_event_time
+                && !section.lacks_key(self.row)
+                && section.columns().any(|column| self.takes_looked_up(section, column))
+        })
+    }
+
+    /// Whether the row takes a column of a lookup of windows. It takes any that it lacks, also if it was
+    /// written while the feature awaited its backfill in the other map.
+    fn takes_looked_up(self, section: &Section, column: usize) -> bool {
+        self.mode == ReplayMode::Recompute
+            || (self.row.is_null(column) && self.row.lacks(column) && !self.has_missed(&section.name))
+    }
+
     /// Whether a column is null and was added after the row was filled.
     fn is_unfilled(self, column: usize) -> bool {
         self.row.is_null(column) && self.row.schema().columns()[column].since() > self.filled
@@ -164,7 +181,11 @@ impl<'a> Gaps<'a> {
                 .filter(move |&column| self.is_unfilled(column) || (is_unread && self.row.is_null(column)))
         });
 
-        self.rolling().chain(windows).chain(lookups)
+        let looked_up_windows = self.windows_lookups().flat_map(move |(section, _)| {
+            section.columns().filter(move |&column| self.takes_looked_up(section, column))
+        });
+
+        self.rolling().chain(windows).chain(lookups).chain(looked_up_windows)
     }
 
     /// The text of the row's context status after the replay, or `None` if the status stays as it is.
@@ -176,11 +197,12 @@ impl<'a> Gaps<'a> {
             return None;
         }
 
-        // A recompute repairs missed windows, but no missed lookup.
+        // A recompute repairs missed windows, also those of other maps, but no missed lookup of a row.
         let mut missed_lookups = Vec::new();
         for section in &self.view.map.enrichment.sections {
             if let enrichment::Section::Lookup(lookup) = section
                 && self.has_missed(&lookup.name)
+                && !self.windows_lookups().any(|(replayed, _)| replayed.name == lookup.name)
             {
                 missed_lookups.push(lookup.name.as_str());
             }
@@ -293,7 +315,7 @@ fn is_same_event(view: &MapView, before: &Record, latest: &Record) -> Result<boo
     Ok(section_keys(view, before)? == section_keys(view, latest)?)
 }
 
-/// The keys under which a row reads the sections that a replay computes: the windows and the static lookups.
+/// The keys under which a row reads the sections that a replay computes: all but lookups of changing rows.
 fn section_keys(view: &MapView, record: &Record) -> Result<Vec<Option<Key>>> {
     let steps = StepBudget::for_row();
     let row_input =

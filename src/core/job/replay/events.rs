@@ -10,7 +10,7 @@
 //! outside the map, such as a row of another map, pulls the events of the map's own entity too.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     ops::{Range, RangeInclusive},
 };
 
@@ -199,6 +199,20 @@ pub struct EventPage {
     tally: JobTally,
     /// The error of the first rejected row.
     rejection: Option<String>,
+    /// For a reader from outside the map: the columns that windows read and some rows lack, each with the
+    /// latest event time among those rows.
+    lacking_columns: BTreeMap<usize, Timestamp>,
+}
+
+impl EventPage {
+    fn add_lacking_columns(&mut self, view: &MapView, row: RowRef<'_>) {
+        let Some(plan) = &view.rolling else { return };
+        for &column in view.window_inputs.iter().filter(|column| row.lacks(**column)) {
+            let time = plan.stated_time(row);
+            let latest = self.lacking_columns.entry(column).or_insert(time);
+            *latest = time.max(*latest);
+        }
+    }
 }
 
 /// Adds the `wanted` events of a map in one partition to `streams`, which has a list of events for each
@@ -229,6 +243,9 @@ pub(in crate::job) async fn pull(
             }
             streams.add_event(event);
         }
+        for (column, time) in page.lacking_columns {
+            streams.add_lacking_column(map, column, time);
+        }
         part.tally += page.tally;
         if part.rejection.is_none() {
             part.rejection = page.rejection;
@@ -248,13 +265,21 @@ impl EventQuery {
     /// another primary, and no row is in two pages.
     ///
     /// # Errors
-    /// `unavailable` if `view` is older than the query or than a row.
+    /// `unavailable` if `view` is older than the query or than a row. `conflict` if a reader from outside
+    /// the map knows an older definition.
     pub fn page(&self, view: &MapView, rows: Vec<Record>) -> Result<EventPage> {
         let behind = || Error::unavailable("this node does not know the map's latest definition yet");
         let (Wanted::Ready(level) | Wanted::Windows { level, .. } | Wanted::Sent { level, .. }) = self.wanted;
         let Some(schema) = view.map.schema() else { return Err(behind()) };
         if view.map.level() < level {
             return Err(behind());
+        }
+
+        // A feature that was redefined meanwhile would get no events, and count too little. The partitions
+        // reject the results of the map's own jobs then, but not those of a reader from outside.
+        let is_outside = matches!(self.wanted, Wanted::Windows { .. });
+        if is_outside && view.map.level() > level {
+            return Err(Error::conflict("the definition of a map whose windows are read has changed"));
         }
 
         let mut page = EventPage::default();
@@ -264,6 +289,10 @@ impl EventQuery {
             let row = RowRef::trusted(schema, record.value()).map_err(|_| behind())?;
             let steps = StepBudget::for_row();
             let key = Key::from_packed(record.key())?;
+
+            if is_outside {
+                page.add_lacking_columns(view, row);
+            }
 
             // A row on which an expression fails is counted as rejected, and does not fail the page.
             let events = self.wanted_events(view, &record, (&key, row), &steps);

@@ -8,6 +8,7 @@
 //!
 //! - [`events`] derives the events from stored rows, also from those on other nodes.
 //! - [`streams`] groups and orders them, within a memory budget.
+//! - [`lookups`] adds the events of other maps, whose windows the rows look up.
 //! - [`windows`] folds them, and computes the values of the rows.
 //! - [`completion`] selects the values that a row takes, and [`results`] stores them.
 //!
@@ -15,6 +16,7 @@
 
 mod completion;
 pub(super) mod events;
+pub(super) mod lookups;
 pub(crate) mod results;
 pub(super) mod streams;
 pub(crate) mod windows;

@@ -82,6 +82,8 @@ pub(in crate::job) struct Streams {
     /// The limit for `bytes`.
     budget: usize,
     order: Order,
+    /// For each map and column that some of the pulled rows lack, the latest event time among those rows.
+    lacking_columns: BTreeMap<(MapId, usize), Timestamp>,
 }
 
 /// The reads and events of one window state.
@@ -100,7 +102,7 @@ pub(in crate::job) struct Stream {
 #[derive(Debug)]
 struct Item {
     position: Position,
-    /// Orders the items with the same [major position](Order::major), before anything else does.
+    /// Orders the items with the same arrival.
     rank: i64,
     role: Role,
     /// The place of its row's key in the arena.
@@ -123,7 +125,15 @@ pub(in crate::job) enum Role {
 impl Streams {
     /// Begins a pass over the streams with these hashes.
     pub(in crate::job) fn new(hashes: RangeInclusive<u64>, budget: usize, order: Order) -> Self {
-        Streams { by_id: HashMap::new(), last_hash: *hashes.end(), hashes, bytes: 0, budget, order }
+        Streams {
+            by_id: HashMap::new(),
+            last_hash: *hashes.end(),
+            hashes,
+            bytes: 0,
+            budget,
+            order,
+            lacking_columns: BTreeMap::new(),
+        }
     }
 
     pub(in crate::job) fn hashes(&self) -> RangeInclusive<u64> {
@@ -149,7 +159,8 @@ impl Streams {
     /// event.
     pub(super) fn add_outside_read(&mut self, id: &StreamId, position: Position, row: u32) {
         if let Some(stream) = self.open(id, self.order.major(position)) {
-            self.bytes += stream.push(position, -1, Role::Read(row), &[], &[]);
+            let rank = if Mutant::ReplayedLookupSeesTies.is_on() { i64::MAX } else { -1 };
+            self.bytes += stream.push(position, rank, Role::Read(row), &[], &[]);
             self.shrink();
         }
     }
@@ -202,6 +213,18 @@ impl Streams {
         self.shrink();
     }
 
+    /// Records that a row with this event time lacks a column, because it is older than that. Its events take
+    /// the value for a null, although it is unknown.
+    pub(super) fn add_lacking_column(&mut self, map: MapId, column: usize, time: Timestamp) {
+        let latest = self.lacking_columns.entry((map, column)).or_insert(time);
+        *latest = time.max(*latest);
+    }
+
+    /// The [lacking columns](Self::add_lacking_column) of a map, each with its latest time.
+    pub(super) fn lacking_columns(&self, map: MapId) -> impl Iterator<Item = (usize, Timestamp)> {
+        self.lacking_columns.range((map, 0)..=(map, usize::MAX)).map(|((_, column), time)| (*column, *time))
+    }
+
     /// Leaves the upper half of the hashes to a later pass, again and again, until the rest fits the budget.
     /// A single stream is never split, so it may exceed the budget.
     fn shrink(&mut self) {
@@ -239,14 +262,19 @@ impl Stream {
 
     /// Sorts the items into the order in which they are folded.
     ///
-    /// They go by the stream's [`Order`], by rank, and then by event time. At equal times, labels come first.
-    /// Then rows follow by arrival and key. Each row's read precedes its own event, so that a row never
-    /// counts itself.
+    /// They go by the stream's [`Order`], and then by event time. At equal times, labels come first. Then
+    /// rows follow by arrival and key. Wherever arrivals are compared, the rank breaks their ties. Each row's
+    /// read precedes its own event, so that a row never counts itself.
     pub(in crate::job) fn sort(&mut self) {
         self.items.sort_unstable_by_key(|Item { position, rank, role, key, .. }| {
             let key = &self.arena[key.clone()];
             let follows_labels = *role != Role::Label;
-            (self.order.major(*position), *rank, position.time, follows_labels, position.arrival, key, *role)
+            let arrival = (position.arrival, *rank);
+            let major = match self.order {
+                Order::Knowledge => arrival,
+                Order::EventTime => (position.time.0, 0),
+            };
+            (major, position.time, follows_labels, arrival, key, *role)
         });
     }
 

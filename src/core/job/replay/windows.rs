@@ -10,6 +10,9 @@
 //! that arrived after it, and a row that was too late gets no values. A *recompute*, which replaces the
 //! values that rows were served, folds by event time instead.
 //!
+//! A row also reads the streams of the windows that it [looks up](super::lookups) in other maps, but has no
+//! event there.
+//!
 //! The events of expired rows are in no stream. The *horizon* is the latest event time among those rows. A
 //! value whose window reaches back to it might be too low, and is left missing.
 //!
@@ -20,10 +23,10 @@ use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
 use embergrid_base::{
     mutant::Mutant,
-    row::{Builder, RowRef, Schema, Writer, with_known, with_scores},
+    row::{Builder, Editor, RowRef, Schema, Writer, with_known, with_scores},
 };
 use embergrid_definitions::{
-    enrich::Section,
+    enrich::{Coverage, Section},
     expr::{RowInput, StepBudget},
     rolling::{Horizons, Plan, WindowState},
 };
@@ -32,6 +35,7 @@ use embergrid_types::{Error, Key, KeyRef, MapId, PartitionId, Result, RowVersion
 use super::{
     completion::Gaps,
     events::{StreamEvent, Wanted, event_time, pull, rolling_arrival, section_events},
+    lookups::{lookups_reading, pull_looked_up},
     streams::{ALL_HASHES, Order, Position, Role, Stream, StreamId, Streams},
 };
 use crate::{
@@ -59,6 +63,8 @@ pub(crate) struct WindowReplay {
     partitions: Vec<ReplayedPartition>,
     /// The horizons of the map and its sections, merged over all partitions that were read so far.
     horizons: Horizons,
+    /// The gaps in the events of the windows that the present range of streams looks up, by their ids.
+    looked_up: BTreeMap<MapId, Coverage>,
     streams: Streams,
     slice: TimeSlice,
 }
@@ -106,6 +112,7 @@ impl WindowReplay {
             rows: Vec::new(),
             partitions: Vec::new(),
             horizons: Horizons::default(),
+            looked_up: BTreeMap::new(),
             streams: Streams::new(ALL_HASHES, budget, order),
             slice: TimeSlice::default(),
         })
@@ -208,7 +215,7 @@ impl WindowReplay {
         }
 
         // Those of sections may be in any partition.
-        if self.streams.has(|id| id != pass.job.map) {
+        if self.streams.has(|id| id != pass.job.map && id.owner() == pass.job.map) {
             self.sweep(Self::add_section_events).await;
             let wanted = Wanted::Ready(self.view.map.enrichment.ready);
             for partition in others {
@@ -217,6 +224,7 @@ impl WindowReplay {
             }
         }
 
+        self.looked_up = pull_looked_up(pass, &self.view, self.now, &mut self.streams).await?;
         Ok(self.fold().await)
     }
 
@@ -234,9 +242,10 @@ impl WindowReplay {
         &self.schema
     }
 
-    /// Whether rows have expired that had events for a map or a section.
+    /// Whether rows have expired that had events for a map or a section, which may be a looked-up one.
     pub(in crate::job) fn has_horizon(&self, id: MapId) -> bool {
         self.horizons.get(id).is_some()
+            || self.looked_up.get(&id).is_some_and(|coverage| !coverage.horizons.is_empty())
     }
 
     /// The rows of each partition, in the order in which they were added.
@@ -274,6 +283,18 @@ impl WindowReplay {
             if let Some(entity) = section.key(&row_input)? {
                 let position = Position { time, arrival: plan.admitted_us(gaps.row) };
                 self.streams.add_read(&StreamId(windows.id, entity), position, record.key(), index);
+            }
+        }
+
+        // One read of a stream serves all lookups that have its entity as their key.
+        let mut looked_up = Vec::new();
+        for (section, lookup) in gaps.windows_lookups() {
+            let Some(entity) = section.key(&row_input)? else { continue };
+            let stream = StreamId(lookup.windows.id, entity);
+            if !looked_up.contains(&stream) {
+                let position = Position { time, arrival: plan.admitted_us(gaps.row) };
+                self.streams.add_outside_read(&stream, position, index);
+                looked_up.push(stream);
             }
         }
 
@@ -322,8 +343,13 @@ impl WindowReplay {
     /// from the state so far. Returns the streams, sorted.
     async fn fold(&mut self) -> BTreeMap<StreamId, Stream> {
         let mut streams = self.streams.drain();
-        for (&StreamId(id, _), stream) in &mut streams {
-            let Some((_, plan)) = self.view.plans().find(|(plan_id, _)| *plan_id == id) else { continue };
+        for (stream_id @ &StreamId(id, _), stream) in &mut streams {
+            let looked_up =
+                self.view.windows_lookups().map(|(_, lookup)| (lookup.windows.id, &lookup.windows.plan));
+            let Some((_, plan)) = self.view.plans().chain(looked_up).find(|(plan_id, _)| *plan_id == id)
+            else {
+                continue;
+            };
             // A *series* is the part of a window state for one aggregated value. The events for the map's own
             // entity have all its series, and those for a section only the ones that are ready to be served.
             let ready_series = if id == self.view.map.id {
@@ -338,9 +364,11 @@ impl WindowReplay {
                 if let Role::Read(index) = role {
                     let horizon = self.horizon(id, index as usize);
                     let row = &mut self.rows[index as usize];
-                    if let Err(error) =
-                        row.read(plan, ready_series, WindowState(&window_state), time, horizon)
-                    {
+                    let read = match self.looked_up.get(&id) {
+                        Some(coverage) => row.look_up(&self.view, stream_id, &window_state, time, coverage),
+                        None => row.read(plan, ready_series, WindowState(&window_state), time, horizon),
+                    };
+                    if let Err(error) = read {
                         row.reject(error);
                     }
                 } else {
@@ -394,6 +422,26 @@ impl ReplayedRow {
             features.remove(plan.incomplete_columns(0..plan.layout.series(), time, horizon));
         }
         *values = with_known(&plan.schema, values, plan.columns(), &features.values())?;
+        Ok(())
+    }
+
+    /// Takes the values of the lookups that read a stream of another map, from its packed window state so
+    /// far.
+    fn look_up(
+        &mut self,
+        view: &MapView,
+        stream: &StreamId,
+        window_state: &[u8],
+        time: Timestamp,
+        coverage: &Coverage,
+    ) -> Result<()> {
+        let (Some(Ok(values)), Some(schema)) = (&mut self.values, view.map.schema()) else { return Ok(()) };
+
+        let mut editor = Editor::new(schema, values)?;
+        for lookup in lookups_reading(view, stream, &self.record)? {
+            lookup.read(Some(window_state), time, coverage, &mut editor)?;
+        }
+        *values = editor.finish()?;
         Ok(())
     }
 

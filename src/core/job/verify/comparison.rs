@@ -23,7 +23,10 @@ use embergrid_base::row::{
 use embergrid_catalog::{FeatureFindings, Findings};
 use embergrid_types::{Key, KeyRef, MapId, Timestamp};
 
-use crate::{job::replay::streams::StreamId, partition::MapView};
+use crate::{
+    job::replay::streams::StreamId,
+    partition::{MapView, View},
+};
 
 /// The relative error that the order of additions may cause.
 const ROUNDING: f64 = 1e-9;
@@ -58,6 +61,8 @@ pub(super) struct Pair<'a> {
 #[derive(Clone, Copy)]
 pub(super) struct FeatureColumn<'a> {
     pub(super) column: usize,
+    /// The name of the column. For the copy of another map's feature, it is not that of the definition.
+    name: &'a str,
     definition: &'a Feature,
 }
 
@@ -161,9 +166,31 @@ pub(super) fn feature_columns(view: &MapView) -> BTreeMap<MapId, Vec<FeatureColu
             // skipped.
             let name = &plan.schema.columns()[column].name;
             let definition = view.map.features().find(|feature| feature.name == *name)?;
-            Some(FeatureColumn { column, definition })
+            Some(FeatureColumn { column, name, definition })
         });
         by_id.insert(id, features.collect());
+    }
+    by_id
+}
+
+/// The copies that the lookups of a map take from the windows of other maps, by the id of those windows.
+pub(super) fn looked_up_columns<'a>(
+    all: &'a View,
+    view: &'a MapView,
+) -> BTreeMap<MapId, Vec<FeatureColumn<'a>>> {
+    let mut by_id: BTreeMap<MapId, Vec<FeatureColumn<'a>>> = BTreeMap::new();
+    let Some(schema) = view.map.schema() else { return by_id };
+
+    for (_, lookup) in view.windows_lookups() {
+        let windows = &lookup.windows;
+        let Some(other) = all.maps.get(&windows.id.owner()) else { continue };
+        for &(original, column) in &lookup.columns {
+            let feature = &windows.plan.schema.columns()[original].name;
+            if let Some(definition) = other.map.features().find(|defined| defined.name == *feature) {
+                let name = &schema.columns()[column].name;
+                by_id.entry(windows.id).or_default().push(FeatureColumn { column, name, definition });
+            }
+        }
     }
     by_id
 }
@@ -202,7 +229,7 @@ impl<'a> Outcomes<'a> {
             Some(_) => Check::Context,
         };
         let entry = self.found.entry((check, feature.column));
-        let (_, found) = entry.or_insert_with(|| (&feature.definition.name, FeatureFindings::default()));
+        let (_, found) = entry.or_insert_with(|| (feature.name, FeatureFindings::default()));
 
         match outcome {
             Outcome::Skipped => {
@@ -250,6 +277,10 @@ fn example(view: &MapView, place: Place<'_>, pair: Pair<'_>) -> Difference {
 /// The type by which the entities of a section are shown. For the map itself it is text: its entities are
 /// texts or integers, and keys hold both as text.
 fn entity_kind(view: &MapView, id: MapId) -> Kind {
+    if let Some((_, lookup)) = view.windows_lookups().find(|(_, lookup)| lookup.windows.id == id) {
+        return lookup.windows.entity_kind;
+    }
+
     let mut sections = view.enricher.iter().flat_map(|enricher| enricher.windows());
     let section = sections.find(|(_, windows)| windows.id == id);
     section.and_then(|(section, _)| section.key_kind()).unwrap_or(Kind::Str)

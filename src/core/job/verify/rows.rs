@@ -11,7 +11,7 @@ use embergrid_catalog::JobPart;
 use embergrid_types::{PartitionId, Result};
 
 use super::{
-    comparison::{EventTimes, FeatureColumn, Outcomes, Pair, Place, feature_columns},
+    comparison::{EventTimes, FeatureColumn, Outcomes, Pair, Place, feature_columns, looked_up_columns},
     report, sampled_hashes,
 };
 use crate::{
@@ -19,12 +19,13 @@ use crate::{
         Pass,
         pace::TimeSlice,
         replay::{
+            lookups::lookups_reading,
             read_partitions,
             streams::{Role, Stream, StreamId},
             windows::{ReplayedRow, WindowReplay},
         },
     },
-    partition::Barrier,
+    partition::{Barrier, MapView},
 };
 
 /// Verifies as many of the `open` partitions, those that have not finished this stage, as fit the memory
@@ -35,12 +36,15 @@ pub(in crate::job) async fn verify(pass: &Pass, open: &[PartitionId]) -> Result<
     let (targets, others) = read_partitions(pass, open, &mut replay).await?;
 
     // Compare one range of entities at a time, while its streams are in memory.
-    let features = feature_columns(view);
-    let mut check = RowCheck { outcomes: Outcomes::new(view), slice: TimeSlice::default() };
+    let mut features = feature_columns(view);
+    features.extend(looked_up_columns(&pass.view, view));
+    let mut check = RowCheck { view, outcomes: Outcomes::new(view), slice: TimeSlice::default() };
     loop {
         for (id, stream) in replay.compute_range(pass, &others).await? {
             let Some(features) = features.get(&id.0) else { continue };
-            let times = EventTimes::new(view, replay.has_horizon(id.0));
+            // The precision of looked-up windows depends on the settings of the map that keeps them.
+            let Some(keeper) = pass.view.maps.get(&id.0.owner()) else { continue };
+            let times = EventTimes::new(keeper, replay.has_horizon(id.0));
             check.compare_stream(&replay, &id, &stream, features, times).await?;
         }
         if !replay.begin_next_range() {
@@ -50,7 +54,7 @@ pub(in crate::job) async fn verify(pass: &Pass, open: &[PartitionId]) -> Result<
 
     // Count the rows of each partition for its report, and note how many of them a user has corrected since
     // their first write.
-    let RowCheck { outcomes, mut slice } = check;
+    let RowCheck { outcomes, mut slice, .. } = check;
     let mut findings = outcomes.into_findings();
     let schema = replay.schema().clone();
     let corrected = schema.require(CORRECTED)?;
@@ -78,6 +82,7 @@ pub(in crate::job) async fn verify(pass: &Pass, open: &[PartitionId]) -> Result<
 
 /// The state that the comparisons of all streams share.
 struct RowCheck<'a> {
+    view: &'a MapView,
     outcomes: Outcomes<'a>,
     slice: TimeSlice,
 }
@@ -93,7 +98,7 @@ impl<'a> RowCheck<'a> {
         features: &[FeatureColumn<'a>],
         mut times: EventTimes,
     ) -> Result<()> {
-        for (role, time, key, _) in stream.items() {
+        for (role, time, ..) in stream.items() {
             self.slice.spend(0).await;
 
             // The times of the events before a read tell whether its values must be exact or may be
@@ -108,8 +113,18 @@ impl<'a> RowCheck<'a> {
             let served = RowRef::trusted(replay.schema(), row.record.value())?;
             let recomputed = RowRef::trusted(replay.schema(), values)?;
 
-            let place = Place { stream: id, row: Some(key) };
+            // Two lookups may name the same windows with different keys. Only the columns of those whose key
+            // is this entity were read here.
+            let is_looked_up = id.0.owner() != self.view.map.id;
+            let lookups =
+                if is_looked_up { lookups_reading(self.view, id, &row.record)? } else { Vec::new() };
+
+            let place = Place { stream: id, row: Some(row.record.key()) };
             for feature in features {
+                if is_looked_up && !lookups.iter().any(|lookup| lookup.has_copy_in(feature.column)) {
+                    continue;
+                }
+
                 let pair = Pair {
                     served: known(served, feature.column),
                     recomputed: known(recomputed, feature.column),

@@ -2,9 +2,9 @@
 //!
 //! A write's *context* is the values that it needs from other partitions. Before the write is scored, it
 //! reads each *section* of them from the partition that has the record. That is the *window state* of another
-//! entity, which summarizes its recent events, or the row of another map for a *lookup*. The primary of that
-//! partition answers here, under its lease. A read waits for no lock and appends no log entry. If the primary
-//! cannot answer now, it ignores the read, and the sender repeats it.
+//! entity, which summarizes its recent events, or a row or a window state of another map for a *lookup*. The
+//! primary of that partition answers here, under its lease. A read waits for no lock and appends no log
+//! entry. If the primary cannot answer now, it ignores the read, and the sender repeats it.
 //!
 //! Two mechanisms let concurrent writes count each other in a window state:
 //! - A read may *announce* the event of its own write. Later reads count that event, although it is delivered
@@ -20,11 +20,11 @@ use embergrid_base::{
     row::{Editor, RowRef, Scalar, enrichment::ContextStatus},
 };
 use embergrid_definitions::{
-    enrich::{Enricher, Section, Windows},
+    enrich::{Enricher, NamedWindows, Section, Windows, WindowsLookup},
     expr::{RowInput, StepBudget},
     rolling::WindowState,
 };
-use embergrid_types::{BatchRank, KeyRef, PartitionId};
+use embergrid_types::{BatchRank, KeyRef, Now, PartitionId};
 
 use super::{Exchanges, watermark::DeliveryWatermark};
 use crate::{
@@ -38,8 +38,9 @@ use crate::{
         },
         replica::window_states::window_state_in,
         replication::phase::Phase,
+        write::expired_events::read_coverage,
     },
-    store::Record,
+    store::{Record, Writer},
 };
 
 impl<'a> Exchanges<'a> {
@@ -159,6 +160,15 @@ impl<'a> Exchanges<'a> {
             in_flight.announced.read(from, read, windows, committed, now_us, |read, state| {
                 section_values(enricher, section, Some(state.0), read)
             })
+        } else if let Some(lookup) = section.windows_lookup() {
+            look_up_windows(
+                enricher,
+                lookup,
+                record.as_ref().map(Record::value),
+                read,
+                store,
+                self.log.env.now,
+            )
         } else {
             Some(section_values(enricher, section, record.as_ref().map(Record::value), read))
         };
@@ -186,6 +196,31 @@ fn excess_bytes(section: &Section, record: Option<&Record>, read: &Read) -> Opti
     let looked_up = section.read(Some(row), read.at, read.ready, None)?;
     let bytes = text_bytes(&looked_up.values());
     (bytes > read.max_bytes).then_some(bytes)
+}
+
+/// Evaluates a lookup on the committed window state of another map, which is `record`. The result is like
+/// that of [`section_values`]. Returns `None` if this primary cannot tell yet, so that the read is repeated.
+fn look_up_windows(
+    enricher: &Enricher,
+    lookup: &WindowsLookup,
+    record: Option<&[u8]>,
+    read: &Read,
+    store: &Writer,
+    now: Now,
+) -> Option<Values> {
+    let coverage = read_coverage(&store.reader(), &lookup.windows, || now.mono_us).ok()?;
+    let time = if lookup.has_event_time && !Mutant::LookupIgnoresEventTime.is_on() {
+        read.at
+    } else {
+        NamedWindows::present(record, now.wall.known().ok()?)
+    };
+
+    let mut row = Editor::blank(&enricher.schema);
+    match lookup.read(record, time, &coverage, &mut row) {
+        Ok(true) => Some(row.finish().ok().map(Into::into)),
+        // The read is too late, or its values do not fit into a row, so it is missed.
+        Ok(false) | Err(_) => Some(None),
+    }
 }
 
 /// Evaluates a section on its `record`, which is a packed window state or a looked-up row. The result is a

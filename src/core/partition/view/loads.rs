@@ -38,8 +38,11 @@ impl MapView {
     /// These are the columns of lookups whose values change over time, and the times at which the row and its
     /// labels became known.
     pub fn history_columns(&self) -> Vec<usize> {
-        let is_changing =
-            |section: &&Section| matches!(&section.kind, SectionKind::Lookup(lookup) if !lookup.is_static);
+        let is_changing = |section: &&Section| match &section.kind {
+            SectionKind::Windows(_) => false,
+            SectionKind::Lookup(lookup) => !lookup.is_static,
+            SectionKind::WindowsLookup(lookup) => !lookup.has_event_time,
+        };
         let sections = self.enricher.iter().flat_map(|enricher| &enricher.sections);
         let mut columns: Vec<usize> = sections.filter(is_changing).flat_map(Section::columns).collect();
 

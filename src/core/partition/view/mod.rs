@@ -36,7 +36,7 @@ use embergrid_api::resource::binding::Mode;
 use embergrid_base::row::{Editor, Kind, schema_file::WhenFull, written_under};
 use embergrid_catalog::{Catalog, Map, Processors, Purge, Restoring};
 use embergrid_definitions::{
-    enrich::{Enricher, Incident, Section},
+    enrich::{Enricher, Incident, Section, WindowsLookup},
     rolling::{Layout, Plan},
 };
 use embergrid_types::{
@@ -257,9 +257,18 @@ impl MapView {
         self.rolling.iter().map(|plan| (self.map.id, plan)).chain(others)
     }
 
-    /// Whether the map has a rolling feature that is not retired, or a latest map.
+    /// Its lookups of other maps' windows, each with its section.
+    pub fn windows_lookups(&self) -> impl Iterator<Item = (&Section, &WindowsLookup)> {
+        let sections = self.enricher.iter().flat_map(|enricher| &enricher.sections);
+        sections.filter_map(|section| Some((section, section.windows_lookup()?)))
+    }
+
+    /// Whether anything depends on the times and the order of its events: a rolling feature that is not
+    /// retired, a latest map, or a lookup of windows.
     pub(crate) fn counts_events(&self) -> bool {
-        self.latest.is_some() || self.plans().any(|(_, plan)| !plan.is_retired())
+        self.latest.is_some()
+            || self.plans().any(|(_, plan)| !plan.is_retired())
+            || self.windows_lookups().next().is_some()
     }
 
     /// The packed row with the computed columns that read no score evaluated, which must come after its

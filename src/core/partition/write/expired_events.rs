@@ -190,8 +190,8 @@ pub fn read_coverage<'a>(
         return Ok(Cow::Borrowed(coverage));
     }
 
-    // The entry that ends a backfill stores its horizons before it makes the series ready, so they are read in
-    // the opposite order.
+    // The entry that ends a backfill stores its horizons before it makes the series ready, so they are read
+    // in the opposite order.
     let ready = reader.read_table(windows.table(), TableReader::ready_series, &now_mono_us)?;
     let read_horizons = |table: &TableReader| {
         let mut horizons = Vec::new();

@@ -233,7 +233,13 @@ impl Service {
         if let Some(source) = catalog.awaited_source(&job)
             && job.state == JobState::Running
         {
-            job.reason = Some(waiting_reason(&source.connector));
+            // The user may have no grant for a map that is only looked up, so its source is not named.
+            job.reason = Some(if source.connector.map == job.map {
+                waiting_reason(&source.connector)
+            } else {
+                "it waits for a source to load a map whose windows it looks up: see `embergrid connector list`"
+                    .to_owned()
+            });
         }
 
         let erasure = erasure::report(&catalog, caller, &job);

@@ -123,7 +123,9 @@ pub(super) fn warn_of_readers(
         let redefined = map.dropped_since(old);
         let has_rows = set.row_counts.get(&map.name).is_some_and(|rows| *rows > 0);
         let added = if has_rows { map.features_added(Some(old)) } else { Vec::new() };
-        let unfilled: Vec<&str> = added.iter().map(String::as_str).collect();
+        let served = served_at_once(before, after, map)?;
+        let unfilled: Vec<&str> =
+            added.iter().filter(|name| !served.contains(name)).map(String::as_str).collect();
         if redefined.is_empty() && unfilled.is_empty() {
             continue;
         }
@@ -179,6 +181,21 @@ pub(super) fn warn_of_readers(
         }
     }
     Ok(())
+}
+
+/// The columns of a map's lookups of windows that new rows get even before a backfill: all but the copies of
+/// features that are being added to the other map.
+fn served_at_once(before: &Catalog, after: &Catalog, map: &Map) -> Result<Vec<String>> {
+    let mut served = Vec::new();
+    for lookup in map.replayed_lookups() {
+        let other = after.map(&lookup.map)?;
+        let added = before.map_by_id(other.id).map(|old| other.features_added(Some(old))).unwrap_or_default();
+
+        served.push(lookup.name.clone());
+        let existing = lookup.columns.iter().filter(|feature| !added.contains(feature));
+        served.extend(existing.map(|feature| lookup.copy_of(feature)));
+    }
+    Ok(served)
 }
 
 /// The names of the columns that lookups copy from a map, or from its latest map.

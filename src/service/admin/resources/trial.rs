@@ -51,7 +51,7 @@ struct Trial {
     rolling: Option<Rolling>,
     /// The new features of sections, and the new lookups without their columns.
     enrichment: Enrichment,
-    /// The type of the keys of each map that is looked up.
+    /// The type of the keys that each lookup needs, by its name.
     looked_up: BTreeMap<String, Option<KeyKind>>,
 }
 
@@ -93,21 +93,35 @@ pub(crate) async fn check(
     let rolling =
         map.rolling.as_ref().map(|own| Rolling { features: among(own.active(), &added), ..own.clone() });
     let enrichment = Enrichment { sections, labels: map.enrichment.labels.clone(), ..Enrichment::default() };
-    let looked_up =
-        enrichment.lookups().map(|lookup| Ok((lookup.map.clone(), after.map(&lookup.map)?.key_kind)));
-    let looked_up = looked_up.collect::<Result<_>>()?;
+    let mut looked_up = BTreeMap::new();
+    for lookup in map.enrichment.lookups() {
+        let other = after.map(&lookup.map)?;
+        let key_kind = match other.shape().looked_up_windows(lookup)? {
+            Some(windows) => Some(windows.lookup_key_kind()),
+            None => other.key_kind,
+        };
+        looked_up.insert(lookup.name.clone(), key_kind);
+    }
     let trial =
         Trial { map: map.id, key: map.key_kind, schema: schema.clone(), rolling, enrichment, looked_up };
     gather(grid, &trial, grid.partitions(), |_, ()| ()).await
 }
 
-/// The windows with their `added` features alone, and the lookups that are new or extended.
+/// The windows with their `added` features alone, and the lookups that are new or extended. Only the key of a
+/// lookup is tried, so each looks for a row in a stand-in map that has the lookup's name.
 fn added_sections(before: &Map, map: &Map, added: &[String]) -> Vec<Section> {
     let windows = map.enrichment.windows();
     let windows =
         windows.map(|windows| Windows { features: among(windows.active(), added), ..windows.clone() });
     let lookups = map.enrichment.lookups().filter(|lookup| !before.enrichment.has_lookup(lookup));
-    let lookups = lookups.map(|lookup| Section::Lookup(Lookup { columns: Vec::new(), ..lookup.clone() }));
+    let lookups = lookups.map(|lookup| {
+        Section::Lookup(Lookup {
+            map: lookup.name.clone(),
+            entity: None,
+            columns: Vec::new(),
+            ..lookup.clone()
+        })
+    });
     windows.filter(|windows| !windows.features.is_empty()).map(Section::Windows).chain(lookups).collect()
 }
 

@@ -1,5 +1,5 @@
 //! Shops: bursts of purchases, most of them at one hot merchant; history, repeats, labels and dry runs; and
-//! writes of the customers that purchases look up.
+//! writes of the customers and the logins that purchases look up.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use embergrid_types::{BatchRank, Error, Key, KeyRef, Timestamp};
 use super::{Deed, Desk, Work};
 use crate::{
     cluster::clock,
-    grid,
+    grid, logins,
     purchases::{self, DIGITS, Purchase},
 };
 
@@ -62,6 +62,7 @@ impl Work for Shop {
             return Some(Deed::Write(map, key, put(&purchase, PutMode::Always)));
         }
         let (key, op) = match desk.dice.below(20) {
+            0..3 if desk.dice.percent(50) => return Some(write_login(desk)),
             0..3 => return Some(write_customer(desk)),
             3..7 => self.label(desk, schema)?,
             7..9 => self.repeat(desk).map(|(key, purchase)| (key, put(&purchase, PutMode::Always)))?,
@@ -204,6 +205,23 @@ fn write_customer(desk: &mut Desk<'_>) -> Deed {
         false => put(grid::value(desk.view, map, desk.oracles.key_rotation.key(AMOUNTS, 1)), PutMode::Always),
     };
     Deed::Write(map, key, op)
+}
+
+/// A login of the hot merchant. Some are history, whose times tie with those of the purchases' history.
+fn write_login(desk: &mut Desk<'_>) -> Deed {
+    let map = grid::map_id(desk.view, logins::MAP);
+    let (merchant, digit) = desk.oracles.key_rotation.rotation(HOT_MERCHANT, DIGITS.into());
+    let id = KeyRef::I64(desk.oracles.key_rotation.key(IDS, 1));
+    let key = Key::new(id, Some(merchant.to_string().as_bytes())).unwrap();
+
+    let now_ms = clock::elapsed(desk.span_us.0).0;
+    let (time, mode) = if desk.dice.percent(40) {
+        (Timestamp((now_ms / 60_000 - 2 - desk.dice.below(3) as i64) * 60_000), PutMode::History)
+    } else {
+        (Timestamp(now_ms / TICK_MS * TICK_MS), PutMode::Always)
+    };
+    let schema = desk.view.maps[&map].map.schema().unwrap();
+    Deed::Write(map, key, put(logins::pack(schema, merchant, digit, time), mode))
 }
 
 fn put(value: Vec<u8>, mode: PutMode) -> Op {

@@ -21,6 +21,7 @@ mod reasons;
 mod recompile;
 mod reversals;
 mod stored_events;
+mod windows_lookups;
 
 use std::sync::Arc;
 
@@ -244,11 +245,11 @@ impl Payments {
     }
 
     /// The row's name, its labels and its derived columns in alphabetical order, without nulls and without
-    /// the status `served`. None if the map is gone.
+    /// the status `served`. None if the map is gone, or the row is of another one.
     fn shown(&self, record: &Record) -> Option<String> {
         let schema = self.bench.catalog.map("payments").ok()?.schema()?;
         let key = Key::from_packed(record.key()).unwrap();
-        let row = RowRef::new(schema, record.value()).unwrap();
+        let row = RowRef::new(schema, record.value()).ok()?;
         let KeyRef::I64(id) = key.payload() else { panic!("{key} is no payment") };
         let labels =
             ["is_fraud", "is_fraud_at", "loss"].map(|name| (name, row.value(schema.require(name).unwrap())));

@@ -6,6 +6,7 @@
 //! window state at the end of the run.
 
 mod bursts;
+mod logins;
 mod lookups;
 mod rebuilt;
 mod replayed;
@@ -25,6 +26,7 @@ use embergrid_core::{
 };
 use embergrid_definitions::enrich::Enricher;
 use embergrid_types::{Generation, Key, PartitionId, Position, RequestId, Seq};
+use logins::Logins;
 use lookups::Customers;
 pub(super) use rebuilt::check_restored;
 use replayed::Replays;
@@ -37,7 +39,7 @@ use crate::{
     purchases::{self, SERIES, integer},
 };
 
-/// The purchases and the customers of all partitions and generations.
+/// The purchases, the customers and the logins of all partitions and generations.
 pub(crate) struct Ledger {
     /// The latest catalog, whose schemas read all rows.
     view: Arc<View>,
@@ -46,6 +48,7 @@ pub(crate) struct Ledger {
     pub(crate) bursts: Bursts,
     events: Events,
     customers: Customers,
+    logins: Logins,
     replays: Replays,
     /// The entry and the time of each purchase, by card.
     cards: BTreeMap<i64, Vec<(Position, i64)>>,
@@ -65,6 +68,7 @@ impl Oracles {
             bursts: Bursts::default(),
             events: Events::default(),
             customers: Customers::default(),
+            logins: Logins::default(),
             replays: Replays::default(),
             cards: BTreeMap::new(),
             seen: Seen::default(),
@@ -179,6 +183,7 @@ impl Ledger {
         }
         let enricher = self.enricher.clone();
         let customers = grid::map_id(&self.view, purchases::CUSTOMERS);
+        let logins = grid::map_id(&self.view, crate::logins::MAP);
         let is_swap =
             |change: &&Change| matches!(change, Change::Window { change: WindowChange::Restore(_), .. });
         self.seen.rebuilt_states += entry.changes.iter().filter(is_swap).count() as u64;
@@ -187,6 +192,10 @@ impl Ledger {
             let key = Key::from_packed(old.or(new).unwrap().key()).unwrap();
             if map == customers {
                 self.customers.write(key, self.amount(new), now_us);
+            } else if map == logins {
+                let schema = self.view.maps[&logins].map.schema().unwrap();
+                let login = new.ok_or("a login is removed")?;
+                self.logins.note(partition, RowRef::trusted(schema, login.value()).unwrap(), now_us);
             } else if map == enricher.map.delivery_watermarks() {
                 self.events.note_watermark(partition, entry.position, &key, old, new);
             } else if map == enricher.map {
@@ -225,6 +234,9 @@ impl Ledger {
         rows::check_label(old, new)?;
         match old {
             Some(old) if entry.answered.is_none() => {
+                let replay = self.replays.of_row(partitions, &self.enricher, key);
+                self.seen.replayed_logins +=
+                    self.logins.check_replayed(partitions, &self.enricher, [old, new], &replay)?;
                 return self.replays.check(partitions, &self.enricher, key, [old, new], &mut self.seen);
             }
             Some(old) => return rows::check_kept(old, new),
@@ -261,6 +273,7 @@ impl Ledger {
     fn check_read(&mut self, partitions: &[History], row: RowRef<'_>, counts_announced: bool) -> Verdict {
         self.seen.missed_reads += rows::check_missed(&self.enricher, row)?;
         self.seen.lookups += self.customers.check_row(partitions, &self.enricher, row)?;
+        self.seen.promised_logins += self.logins.check_row(partitions, row)?;
         for series in &SERIES {
             let most = |digit, committed| match counts_announced {
                 true => self.bursts.most(partitions, series, row, digit, committed),

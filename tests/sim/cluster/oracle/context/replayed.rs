@@ -12,7 +12,10 @@ use embergrid_catalog::Job;
 use embergrid_definitions::enrich::Enricher;
 use embergrid_types::{JobId, Key, PartitionId};
 
-use super::super::{History, Oracles, Verdict, ensure};
+use super::{
+    super::{History, Oracles, Verdict, ensure},
+    logins::Replay,
+};
 use crate::{
     cluster::Seen,
     purchases::{self, SERIES, Series, integer, value},
@@ -140,6 +143,13 @@ impl Replays {
                 }
             }
         }
+    }
+
+    /// What is known about the job that changes a row now.
+    pub(super) fn of_row(&self, partitions: &[History], enricher: &Enricher, key: &Key) -> Replay {
+        let is_intact = !partitions[usize::from(enricher.partition_of(key).0)].is_waived();
+        let read_us = self.created_us[key].max(self.began.map_or(0, |(_, at_us)| at_us));
+        Replay { read_us: is_intact.then_some(read_us), may_recompute: self.is_recompute }
     }
 
     /// Checks a change of a row that no client has asked for.

@@ -8,7 +8,10 @@ use embergrid_definitions::enrich::Enricher;
 use embergrid_types::SchemaId;
 
 use super::super::{History, Verdict, ensure};
-use crate::purchases::{SERIES, Series, integer, label_changes, value};
+use crate::{
+    logins,
+    purchases::{SERIES, Series, integer, label_changes, value},
+};
 
 /// The schema that added a series; none before it has.
 pub(super) fn since(series: &Series, row: RowRef<'_>) -> Option<SchemaId> {
@@ -35,6 +38,7 @@ pub(super) fn check_missed(enricher: &Enricher, row: RowRef<'_>) -> Result<u64, 
     null.extend(
         (value(row, "customer").is_null() && integer(row, "customer_id").is_some()).then_some("customer"),
     );
+    null.extend(value(row, logins::LOOKUP).is_null().then_some(logins::LOOKUP));
     let named: BTreeSet<&str> = match enricher.status(row) {
         Some(ContextStatus::Served) => BTreeSet::new(),
         Some(ContextStatus::Missed(names)) => names.split(',').collect(),

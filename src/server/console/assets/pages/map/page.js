@@ -75,7 +75,9 @@ function derivedSource({ rolling, context, computed }, { name }) {
     if (feature) return html`<code>${aggregateCall(feature)}</code> by ${entity} over ${over}${readBy && `, read by ${readBy}`}${where && html`, where <code>${where}</code>`}`;
   }
   const lookup = context?.lookups?.find((one) => name === one.name || one.columns?.some((column) => name === `${one.name}_${column}`));
-  return lookup ? html`looked up in <a href=${href(["maps", lookup.map])}>${lookup.map}</a>` : "computed by Embergrid";
+  if (!lookup) return "computed by Embergrid";
+  const other = lookup.map ?? lookup.windows.split(".")[0];
+  return html`looked up in <a href=${href(["maps", other])}>${lookup.map ?? lookup.windows}</a>`;
 }
 
 /** A feature's aggregate with its arguments, such as `quantile(temp, q = 0.95)`. */
