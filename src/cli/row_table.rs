@@ -1,7 +1,7 @@
 //! A stream of rows as a table for a terminal.
 //!
 //! The first [`SAMPLE_ROWS`] rows are held back to size the columns; later rows are printed as they arrive.
-//! Only text, bytes and vectors are truncated. A later cell that is wider than its column shifts the rest of
+//! Only text, bytes and arrays are truncated. A later cell that is wider than its column shifts the rest of
 //! its line.
 
 use std::{

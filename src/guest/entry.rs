@@ -42,9 +42,9 @@ impl Entry {
     /// The row with the changes of this call; none if there is no row.
     ///
     /// Each field of a struct must be a column, and each alias too; other columns are left out. A nullable
-    /// column is an `Option`, a timestamp an `i64` of milliseconds since the Unix epoch, and a vector a
-    /// `Vec<f32>`. Scores and features have their stored values. The value of a plain map is a `Vec<u8>` or a
-    /// `String`.
+    /// column is an `Option`, a timestamp an `i64` of milliseconds since the Unix epoch, a vector a
+    /// `Vec<f32>`, and a list a `Vec<i64>` or a `Vec<String>`. Scores and features have their stored values.
+    /// The value of a plain map is a `Vec<u8>` or a `String`.
     pub fn get<T: DeserializeOwned>(&mut self) -> Result<Option<T>> {
         let len = send(imports::get_row, self.names_of::<T>()?);
         self.decode(len, "the row")

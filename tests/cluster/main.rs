@@ -37,6 +37,7 @@ mod jobs_failover;
 mod joins;
 mod latest;
 mod lineage;
+mod lists;
 mod lost;
 mod models;
 mod outage;

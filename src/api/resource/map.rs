@@ -136,7 +136,8 @@ pub struct KeySpec {
 pub struct ColumnSpec {
     /// The name of the column.
     pub name: String,
-    /// `bool`, `i32`, `i64`, `f32`, `f64`, `str`, `bytes`, `timestamp` or `vector<f32,N>`.
+    /// `bool`, `i32`, `i64`, `f32`, `f64`, `str`, `bytes`, `timestamp`, `vector<f32,N>`, `list<i64>` or
+    /// `list<str>`.
     #[serde(rename = "type")]
     #[schemars(with = "String")]
     pub kind: Kind,

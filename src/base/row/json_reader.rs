@@ -184,7 +184,7 @@ impl<'de> Visitor<'de> for &mut RowReader<'_> {
 
             let column = self.column(&name);
             let depth = match column.map(|at| self.builder.schema().columns()[at].kind) {
-                Some(Kind::Vector(_) | Kind::List(_)) => Depth::Vector,
+                Some(Kind::Vector(_) | Kind::List(_)) => Depth::Array,
                 _ => Depth::Scalar,
             };
             if let Err(rejection) = self.set(&name, column, members.next_value_seed(depth)?) {

@@ -47,6 +47,16 @@ impl Kind {
         }
     }
 
+    /// The type for an array of `len` values that a model reads as `element`s. Only floats make a vector,
+    /// which would round ids.
+    pub fn of_array(element: Kind, len: u32) -> Kind {
+        match element {
+            Kind::I32 | Kind::I64 => Kind::List(ListKind::I64),
+            Kind::Str => Kind::List(ListKind::Str),
+            _ => Kind::Vector(len),
+        }
+    }
+
     /// Its width in the row's fixed section, in bytes; `None` for types that are stored in the variable
     /// section.
     pub fn fixed_bytes(self) -> Option<usize> {

@@ -13,6 +13,7 @@
 use std::fmt;
 
 use embergrid_types::{Error, Result};
+use serde::{Deserialize, Serialize};
 
 use super::{Kind, MAX_ROW_BYTES, MAX_VECTOR, Scalar, convert};
 
@@ -20,7 +21,7 @@ use super::{Kind, MAX_ROW_BYTES, MAX_VECTOR, Scalar, convert};
 pub const MAX_LIST: usize = MAX_VECTOR as usize;
 
 /// The type of the elements of a list.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum ListKind {
     /// 64-bit signed integers.
     I64 = 0,

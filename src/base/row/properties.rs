@@ -4,7 +4,7 @@ use embergrid_types::SchemaId;
 use proptest::{collection::vec, prelude::*};
 
 use super::{
-    Editor, Kind, RowRef, Scalar, Schema, Writer, check, read_json, samples,
+    Column, Editor, Kind, ListKind, RowRef, Scalar, Schema, Writer, check, read_json, samples,
     samples::{Owned, pack, schema, values},
     to_json, with_scores,
 };
@@ -41,6 +41,13 @@ fn changed(schema: &Schema, changes: &[u8]) -> Schema {
         columns.push(column);
     }
     schema.evolve(SchemaId(schema.id().0 + 1), columns, &dropped).unwrap()
+}
+
+/// Lists between other values of the variable section.
+fn schema_with_lists() -> Schema {
+    let kinds = [Kind::List(ListKind::Str), Kind::Str, Kind::List(ListKind::I64), Kind::Bytes];
+    let columns = kinds.iter().enumerate().map(|(at, kind)| Column::new(format!("c{at}"), *kind).nullable());
+    Schema::new(SchemaId(7), columns.collect()).unwrap()
 }
 
 /// Reads everything there is to read.
@@ -175,6 +182,30 @@ proptest! {
             if let Ok(row) = RowRef::trusted(&changed(&schema, &[0, 2, 3, 2, 1, 0, 3, 3, 3, 3, 2, 3]), bytes) {
                 read_all(row);
             }
+        }
+    }
+
+    #[test]
+    fn a_row_with_lists_is_accepted_only_in_its_canonical_form(
+        values in values(&schema_with_lists()),
+        at in any::<prop::sample::Index>(),
+        byte in 0..=255_u8,
+    ) {
+        let schema = schema_with_lists();
+        let mut bytes = pack(&schema, &values);
+        let moved = changed(&schema, &[3, 0, 3, 3]);
+        prop_assert_eq!(RowRef::new(&moved, &bytes).unwrap().value(1), values[2].scalar());
+
+        let at = at.index(bytes.len());
+        bytes[at] = byte;
+        if let Ok(row) = RowRef::trusted(&schema, &bytes) {
+            read_all(row);
+        }
+        if let Ok(row) = RowRef::new(&schema, &bytes)
+            && !row.has_missing_flags()
+        {
+            let text = serde_json::to_vec(&row).unwrap();
+            prop_assert_eq!(&read_json(&schema, None, &text, |_, _| false).unwrap(), &bytes);
         }
     }
 

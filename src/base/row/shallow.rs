@@ -28,7 +28,7 @@ pub enum Depth {
     /// A scalar. An array or an object becomes an empty one.
     Scalar,
     /// Also the scalars of an array, up to the length of the longest vector or list.
-    Vector,
+    Array,
 }
 
 impl<'de> DeserializeSeed<'de> for Depth {
@@ -104,13 +104,13 @@ mod tests {
     fn nested_values_are_not_kept() {
         let array = r#"[1.5, "a", null, [1], {"b": [2]}]"#;
         assert_eq!(read(Depth::Scalar, array).unwrap(), json!([]));
-        assert_eq!(read(Depth::Vector, array).unwrap(), json!([1.5, "a", null, [], {}]));
-        assert_eq!(read(Depth::Vector, r#"{"a": 1}"#).unwrap(), json!({}));
+        assert_eq!(read(Depth::Array, array).unwrap(), json!([1.5, "a", null, [], {}]));
+        assert_eq!(read(Depth::Array, r#"{"a": 1}"#).unwrap(), json!({}));
     }
 
     #[test]
     fn a_vector_is_bounded_while_it_is_read() {
         let unclosed = format!("[{}", "0,".repeat(MAX_VECTOR as usize + 1));
-        assert!(read(Depth::Vector, &unclosed).unwrap_err().to_string().contains("more than 65536 elements"));
+        assert!(read(Depth::Array, &unclosed).unwrap_err().to_string().contains("more than 65536 elements"));
     }
 }

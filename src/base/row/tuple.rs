@@ -1,7 +1,8 @@
 //! Tuples: self-describing values one after another, the form of the rows of a query's result.
 //!
 //! ```text
-//! tag (1)     0 null, 1 bool, 2 i32, 3 i64, 4 f32, 5 f64, 6 str, 7 bytes, 8 timestamp, 9 vector, 10 list
+//! tag (1)     0 null, 1 bool, 2 i32, 3 i64, 4 f32, 5 f64, 6 str, 7 bytes, 8 timestamp, 9 vector,
+//!             10 list<i64>, 11 list<str>
 //! length (4)  only for str, bytes, vector and list: the number of bytes that follow
 //! value       little-endian, as is the length; a timestamp is an i64 of milliseconds;
 //!             a list is packed as in a row
@@ -28,7 +29,7 @@ pub fn push(out: &mut Vec<u8>, value: Scalar<'_>) {
         Scalar::Bytes(bytes) => push_variable(out, 7, bytes),
         Scalar::Timestamp(at) => push_fixed(out, 8, at.0.to_le_bytes()),
         Scalar::Vector(vector) => push_variable(out, 9, vector.as_le_bytes()),
-        Scalar::List(list) => push_variable(out, 10, list.as_bytes()),
+        Scalar::List(list) => push_variable(out, 10 + list.kind() as u8, list.as_bytes()),
     }
 }
 
@@ -75,7 +76,7 @@ fn try_take<'a>(rest: &mut &'a [u8]) -> Option<Scalar<'a>> {
         7 => Scalar::Bytes(take_variable(rest)?),
         8 => Scalar::Timestamp(Timestamp(i64::from_le_bytes(take_fixed(rest)?))),
         9 => Scalar::Vector(VectorRef::from_le_bytes(take_variable(rest)?)),
-        10 => Scalar::List(ListRef::new(take_variable(rest)?)?),
+        10 | 11 => Scalar::List(ListRef::new(take_variable(rest)?)?),
         _ => return None,
     })
 }

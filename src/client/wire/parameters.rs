@@ -15,8 +15,9 @@ pub fn encode_parameters(parameters: &Parameters) -> Result<Vec<v1::Parameter>> 
     let encode = |(name, parameter): (&str, &Parameter)| {
         let kind = match parameter {
             Parameter::Interval(ms) => Form::IntervalMs(*ms),
-            Parameter::List(values) => {
-                Form::List(v1::ValueList { values: values.iter().map(encode_value).collect::<Result<_>>()? })
+            Parameter::List(_) | Parameter::EmptyList(_) => {
+                let values = parameter.elements().iter().map(encode_value);
+                Form::List(v1::ValueList { values: values.collect::<Result<_>>()? })
             }
             value => Form::Value(encode_value(value)?),
         };
@@ -35,7 +36,7 @@ fn encode_value(value: &Parameter) -> Result<v1::Value> {
         Parameter::Bytes(bytes) => Kind::Bytes(bytes.clone().into()),
         Parameter::Timestamp(at) => Kind::TimestampMs(at.0),
         Parameter::Vector(elements) => Kind::Vector(v1::Vector { elements: elements.clone() }),
-        Parameter::Interval(_) | Parameter::List(_) => {
+        Parameter::Interval(_) | Parameter::List(_) | Parameter::EmptyList(_) => {
             return Err(Error::invalid("a list holds neither intervals nor lists"));
         }
     };

@@ -109,7 +109,7 @@ impl JsonReader {
             let is_array = mapping.kinds(input).any(|kind| matches!(kind, Kind::Vector(_) | Kind::List(_)));
             let leaf = Leaf {
                 slot: input.index,
-                depth: if is_array { Depth::Vector } else { Depth::Scalar },
+                depth: if is_array { Depth::Array } else { Depth::Scalar },
                 is_base64: mapping.kinds(input).any(|kind| kind == Kind::Bytes),
             };
             root.child(&input.name).leaf = Some(leaf);

@@ -2,9 +2,9 @@
 //! of the model, and resolves all names to positions.
 //!
 //! A model has *inputs*, which are tensors. Each input consists of named *features*, and each feature fills
-//! one element of the tensor's row, or several if it is a vector. The compiler finds the column or the
-//! expression that gives each feature its values, and the output element for each score column. A mistake in
-//! a binding is thus reported when it is applied, and scoring a row looks up no name.
+//! one element of the tensor's row, or several if it is a vector or a list. The compiler finds the column or
+//! the expression that gives each feature its values, and the output element for each score column. A mistake
+//! in a binding is thus reported when it is applied, and scoring a row looks up no name.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -205,6 +205,7 @@ pub(super) fn plan_input_with(
         features.push(feature);
     }
 
+    sources::size_list(&mut features, input.width).map_err(|error| error.within(&context))?;
     let given: usize = features.iter().map(FeaturePlan::width).sum();
     if given != input.width {
         return Err(Error::invalid(format!(

@@ -142,6 +142,8 @@ pub(super) enum Computation {
     /// The value of the column or expression `of`, translated to the model's code for that category. It gives
     /// one element.
     Category { of: Box<Computation>, codes: Arc<Codes> },
+    /// The list that the column or expression `of` gives. It must have `len` elements in every row.
+    List { of: Box<Computation>, len: usize },
 }
 
 impl Compiled {

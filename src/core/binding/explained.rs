@@ -88,7 +88,9 @@ impl Computation {
                 let value = expression.eval(&input).ok()?;
                 Some(convert(value.scalar()))
             }
-            Computation::Category { of, .. } => of.read(row, key, steps, convert),
+            Computation::Category { of, .. } | Computation::List { of, .. } => {
+                of.read(row, key, steps, convert)
+            }
         }
     }
 }

@@ -216,6 +216,19 @@ impl<const LANES: usize> Input<'_, '_, LANES> {
                     let rows = self.rows;
                     self.write_vectors(feature, out, |lane| rows[lane].row.value(*column))
                 }
+                Computation::List { of, .. } => match &**of {
+                    Computation::Column(column) => {
+                        let rows = self.rows;
+                        self.write_lists(feature, out, |lane| rows[lane].row.value(*column))
+                    }
+                    Computation::Expression(expression) => {
+                        let machine =
+                            machine.get_or_insert_with(|| Machine::new(&self.plan.program, self.rows));
+                        self.write_expression(feature, machine, entry, expression, out);
+                        entry += 1;
+                    }
+                    _ => debug_assert!(false, "a list comes from a column or an expression"),
+                },
                 Computation::Category { .. } => debug_assert!(false, "categories do not nest"),
             }
             feature_start += feature.width();
@@ -265,15 +278,15 @@ impl<const LANES: usize> Input<'_, '_, LANES> {
             self.rejections.add(lane, error.within(format_args!("the feature `{}`", feature.name)));
         }
 
-        if let Some(Kind::Vector(_)) = expression.kind() {
-            self.write_vectors(feature, out, |lane| machine.scalar(output, lane));
-        } else {
-            self.write_scalars(
+        match expression.kind() {
+            Some(Kind::Vector(_)) => self.write_vectors(feature, out, |lane| machine.scalar(output, lane)),
+            Some(Kind::List(_)) => self.write_lists(feature, out, |lane| machine.scalar(output, lane)),
+            _ => self.write_scalars(
                 feature,
                 out,
                 #[inline(always)]
                 |lane| machine.scalar(output, lane),
-            );
+            ),
         }
     }
 
@@ -387,6 +400,45 @@ impl<const LANES: usize> Input<'_, '_, LANES> {
                 }
             }
         }
+    }
+
+    /// Writes a feature that is a list, for each row that has not been rejected. `value` gives the list of a
+    /// lane, or null. Each element is cast as a single value is.
+    #[inline(never)]
+    fn write_lists<'v, E: Element>(
+        &mut self,
+        feature: &FeaturePlan,
+        out: &mut [E],
+        value: impl Fn(usize) -> Scalar<'v>,
+    ) {
+        let len = feature.width();
+        for lane in self.rejections.alive {
+            let out = &mut out[lane * self.plan.width..][..len];
+            match value(lane) {
+                Scalar::List(list) if list.len() == len => {
+                    for (target, element) in out.iter_mut().zip(list.iter()) {
+                        *target = self.element(feature, lane, element);
+                    }
+                }
+                Scalar::Null if self.plan.null == NullPolicy::Nan => out.fill(E::from_f32(f32::NAN)),
+                other => {
+                    let error = self.list_length_error(feature, other);
+                    self.rejections.add(lane, error);
+                }
+            }
+        }
+    }
+
+    /// The error for a list that is null or has another length than the model takes.
+    #[cold]
+    fn list_length_error(&self, feature: &FeaturePlan, value: Scalar<'_>) -> Error {
+        Error::invalid(format!(
+            "the feature `{}` is {value}, but the model `{}` takes {} elements",
+            feature.name,
+            self.binding.model.name,
+            feature.width()
+        ))
+        .hint("a list is never padded or cut: write one of that length, or give a sequence that `n` and a `pad`")
     }
 
     /// The error for a vector with an element that is NaN. If the model itself rejects it, changing the

@@ -27,8 +27,9 @@ const MAX_CATEGORY_CHARS: usize = 64;
 pub enum Observation {
     /// Null, NaN, or the result of an expression or a model that failed.
     Null,
-    /// A number, the Euclidean norm of a vector, or the size of an image in bytes. It has only 32 bits, so
-    /// that 0.1 is the same number whether it comes from a file, an `f32` column or an `f64` column.
+    /// A number, the Euclidean norm of a vector or a list of integers, or the size of an image in bytes. It
+    /// has only 32 bits, so that 0.1 is the same number whether it comes from a file, an `f32` column or an
+    /// `f64` column.
     Number(f32),
     /// A text, a value that the model knows by a code, or a predicted class.
     Category(String),
@@ -85,21 +86,27 @@ fn is_periodic(source: &Computation, columns: &Periodicity) -> bool {
             columns.is_periodic_column(*column)
         }
         Computation::Expression(expression) => columns.is_periodic(expression),
-        Computation::Category { of, .. } => is_periodic(of, columns),
+        Computation::Category { of, .. } | Computation::List { of, .. } => is_periodic(of, columns),
     }
 }
 
 /// Observes a value as a number. Returns `None` for null and NaN.
 fn as_number(value: Scalar<'_>) -> Option<Observation> {
     let number = match value {
-        Scalar::Vector(vector) => vector.iter().map(|element| element * element).sum::<f32>().sqrt(),
+        Scalar::Vector(vector) => norm(vector.iter()),
+        // The reference data of an input of floats was read as vectors, and has to be comparable.
+        Scalar::List(list) => norm(list.integers().map(|integer| integer as f32)),
         Scalar::Bytes(bytes) => bytes.len() as f32,
         value => value.as_f32()?,
     };
     (!number.is_nan()).then_some(Observation::Number(number))
 }
 
-/// Observes a value as the category of its text. Returns `None` for null.
+fn norm(elements: impl Iterator<Item = f32>) -> f32 {
+    elements.map(|element| element * element).sum::<f32>().sqrt()
+}
+
+/// Observes a value as the category of its text. Returns `None` for null, and for a list.
 fn as_text(value: Scalar<'_>) -> Option<Observation> {
     let text = String::cast(value)?;
     let category = match text.char_indices().nth(MAX_CATEGORY_CHARS) {

@@ -3,10 +3,13 @@
 //! A binding, which ties the model to a map, may list an expression for a feature under `[features]`. Any
 //! other feature is read from the column of the same name. In both cases, the type of the values must suit
 //! the elements of the model's input.
+//!
+//! The length of a list is not part of its type. So a list fills the elements of its input that the other
+//! features leave, and a row whose list has another length is rejected. Nothing is padded or cut.
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use embergrid_base::row::{CREATED, Kind, Schema};
+use embergrid_base::row::{CREATED, Kind, Scalar, Schema};
 use embergrid_catalog::ElementKind;
 use embergrid_definitions::expr::{Expr, Scope};
 use embergrid_types::{Categories, Error, ErrorDetail, KeyKind, Result};
@@ -72,16 +75,36 @@ pub(super) fn from_parsed(expression: Expr, element: Element<'_>, schema: &Schem
     };
     if let Some(kind) = kind
         && !element.takes(kind)
-        && !element.takes_vector(kind)
+        && !element.takes_several(kind)
     {
         return Err(wrong_type(format_args!("`{}`", expression.text()), kind, element));
     }
 
     Ok(match (column, kind) {
         (Some(column), Some(Kind::Vector(len))) => Computation::Vector { column, len: len as usize },
+        (Some(column), Some(Kind::List(_))) => Computation::list(Computation::Column(column)),
         (Some(column), _) => Computation::Column(column),
-        (None, _) => Computation::Expression(Arc::new(expression)),
+        (None, _) => Computation::of_expression(expression),
     })
+}
+
+/// Gives the list among the features of an input its length: the elements of `width` that the others leave.
+pub(super) fn size_list(features: &mut [FeaturePlan], width: usize) -> Result<()> {
+    let others: usize = features.iter().map(FeaturePlan::width).sum();
+
+    let mut lists = features.iter_mut().filter_map(|feature| match &mut feature.source {
+        Computation::List { len, .. } if *len == 0 => Some((&feature.name, len)),
+        _ => None,
+    });
+    let Some((name, len)) = lists.next() else { return Ok(()) };
+    if let Some((other, _)) = lists.next() {
+        return Err(Error::invalid(format!("the features `{name}` and `{other}` are both lists"))
+            .hint("a list fills the elements that the other features leave, so an input can have only one"));
+    }
+
+    // If the others leave nothing, the input is too narrow, which the caller reports.
+    *len = width.saturating_sub(others).max(1);
+    Ok(())
 }
 
 /// Plans to read the column `name`.
@@ -91,8 +114,11 @@ fn from_column(name: &str, element: Element<'_>, schema: &Schema) -> Result<Comp
 
     match schema.columns()[column].kind {
         kind if element.takes(kind) => Ok(Computation::Column(column)),
-        kind @ Kind::Vector(len) if element.takes_vector(kind) => {
+        kind @ Kind::Vector(len) if element.takes_several(kind) => {
             Ok(Computation::Vector { column, len: len as usize })
+        }
+        kind @ Kind::List(_) if element.takes_several(kind) => {
+            Ok(Computation::list(Computation::Column(column)))
         }
         kind => Err(wrong_type(format_args!("the column `{name}`"), kind, element)
             .detail(ErrorDetail::ColumnType(name.to_owned()))
@@ -116,8 +142,8 @@ fn from_text(
     }
 
     match expression.kind() {
-        Some(kind) if element.takes(kind) || element.takes_vector(kind) => {
-            Ok(Computation::Expression(Arc::new(expression)))
+        Some(kind) if element.takes(kind) || element.takes_several(kind) => {
+            Ok(Computation::of_expression(expression))
         }
         Some(kind) => Err(wrong_type(format_args!("`{text}`"), kind, element)),
         None => Err(Error::invalid(format!("`{text}` is always null"))),
@@ -151,11 +177,14 @@ impl Element<'_> {
         }
     }
 
-    /// Whether the type is a vector that can fill this element and the next ones.
-    fn takes_vector(self, kind: Kind) -> bool {
-        matches!(kind, Kind::Vector(_))
-            && !matches!(self.kind, ElementKind::Str | ElementKind::Bytes)
-            && self.codes.is_none()
+    /// Whether the type is a vector or a list that can fill this element and the next ones.
+    fn takes_several(self, kind: Kind) -> bool {
+        match kind {
+            _ if self.codes.is_some() => false,
+            Kind::Vector(_) => self.takes(Kind::F32),
+            Kind::List(list) => self.takes(list.element()),
+            _ => false,
+        }
     }
 
     /// The type that the element takes, for error messages.
@@ -189,12 +218,29 @@ fn check_visible(column: usize, schema: &Schema) -> Result<()> {
 }
 
 impl Computation {
+    /// Plans to evaluate an expression of any type.
+    fn of_expression(expression: Expr) -> Computation {
+        let is_list = matches!(expression.kind(), Some(Kind::List(_)));
+        let values = Computation::Expression(Arc::new(expression));
+        if is_list { Computation::list(values) } else { values }
+    }
+
+    /// Plans to read the lists that `of` gives. A constant has its own length. That of any other list is 0
+    /// until [`size_list`] sets it.
+    fn list(of: Computation) -> Computation {
+        let len = match of.expression().and_then(Expr::as_constant) {
+            Some(Scalar::List(list)) => list.len(),
+            _ => 0,
+        };
+        Computation::List { of: Box::new(of), len }
+    }
+
     /// The expression that computes the feature, unless it is read from a column.
     pub(super) fn expression(&self) -> Option<&Expr> {
         match self {
             Computation::Column(_) | Computation::Vector { .. } => None,
             Computation::Expression(expression) => Some(expression),
-            Computation::Category { of, .. } => of.expression(),
+            Computation::Category { of, .. } | Computation::List { of, .. } => of.expression(),
         }
     }
 
@@ -203,7 +249,7 @@ impl Computation {
         match self {
             Computation::Column(column) | Computation::Vector { column, .. } => vec![*column],
             Computation::Expression(expression) => expression.columns().collect(),
-            Computation::Category { of, .. } => of.columns(),
+            Computation::Category { of, .. } | Computation::List { of, .. } => of.columns(),
         }
     }
 }
@@ -212,7 +258,7 @@ impl FeaturePlan {
     /// The number of elements that the feature fills in each row of its input.
     pub(super) fn width(&self) -> usize {
         match &self.source {
-            Computation::Vector { len, .. } => *len,
+            Computation::Vector { len, .. } | Computation::List { len, .. } => *len,
             Computation::Expression(expression) if let Some(Kind::Vector(len)) = expression.kind() => {
                 len as usize
             }

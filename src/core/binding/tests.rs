@@ -308,6 +308,57 @@ fn a_vector_column_gives_all_its_elements() {
     );
 }
 
+#[test]
+fn a_list_fills_the_elements_that_the_other_features_leave() {
+    use embergrid_base::row::{ListKind, to_row};
+    use serde_json::{Value, json};
+
+    let kinds =
+        [("user", Kind::I64), ("ids", Kind::List(ListKind::I64)), ("tags", Kind::List(ListKind::Str))];
+    let columns = kinds.map(|(name, kind)| Column::new(name, kind).nullable());
+    let schema = Schema::new(SchemaId(1), columns.into()).unwrap();
+    let gather = |input: InputSignature, object: Value| -> embergrid_types::Result<Matrix> {
+        let plan = Compiled::unbound(&schema, &model(vec![input]))?;
+        let mut out = Features::new(&plan);
+        plan.gather(&RowRef::new(&schema, &to_row(&schema, &object)?)?, &Key::from(1), &mut out)?;
+        Ok(out.inputs.remove(0))
+    };
+    let ids = || input("X", ElementKind::I64, 3, &["ids", "user"]);
+
+    // No float holds 2^53 + 1.
+    let id = (1_i64 << 53) + 1;
+    let exact = gather(ids(), json!({"user": 7, "ids": [id, -1]}));
+    assert_eq!(exact, Ok(Matrix::I64 { columns: 3, data: vec![id, -1, 7] }));
+    let floats = gather(input("X", ElementKind::F32, 2, &["ids"]), json!({"ids": [3, 4]}));
+    assert_eq!(floats, Ok(Matrix::F32 { columns: 2, data: vec![3.0, 4.0] }));
+    let texts = gather(input("X", ElementKind::Str, 2, &["tags"]), json!({"tags": ["a", ""]}));
+    assert_eq!(texts, Ok(Matrix::Str { columns: 2, data: vec!["a".into(), String::new()] }));
+
+    for (signature, object, expected) in [
+        (ids(), json!({"user": 7, "ids": [1]}), "`ids` is a list<i64> of 1, but the model `fraud` takes 2"),
+        (ids(), json!({"user": 7, "ids": [1, 2, 3]}), "`ids` is a list<i64> of 3"),
+        (ids(), json!({"user": 7}), "`ids` is null"),
+        (input("X", ElementKind::I64, 2, &["tags"]), json!({}), "is list<str>, not a number"),
+        (input("X", ElementKind::Str, 4, &["ids", "tags"]), json!({}), "`ids` and `tags` are both lists"),
+        (input("X", ElementKind::I64, 1, &["ids", "user"]), json!({}), "its 2 features give 2"),
+    ] {
+        let rejection = gather(signature, object).unwrap_err();
+        assert!(rejection.message.contains(expected), "{rejection}");
+    }
+}
+
+#[test]
+fn an_expression_may_give_a_list() {
+    let features =
+        [("a", "[1, 2]"), ("b", "CASE WHEN online THEN [3] ELSE [108775015, 4] END"), ("c", "small + 1")];
+    let binding = with_features(&features, vec![input("X", ElementKind::I64, 5, &["a", "b", "c"])]).unwrap();
+    assert_eq!(
+        gathered(&binding, &row(&[("small", Scalar::I32(4))])).unwrap(),
+        [Matrix::I64 { columns: 5, data: vec![1, 2, 108_775_015, 4, 5] }]
+    );
+    assert!(gathered(&binding, &whole_row()).unwrap_err().message.contains("`b` is a list<i64> of 1"));
+}
+
 fn with_features(
     features: &[(&str, &str)],
     inputs: Vec<InputSignature>,

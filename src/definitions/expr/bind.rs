@@ -15,7 +15,7 @@ use sqlparser::{
 };
 
 use super::{
-    parameter::{find, float_literal, vector_of},
+    parameter::{find, float_literal, list_kind, vector_of},
     parse::tokens,
 };
 
@@ -47,6 +47,11 @@ pub fn bind<'t>(text: &'t str, parameters: &Parameters) -> Result<Cow<'t, str>> 
 
         if is_whole_list(&tokens, index) {
             push_list(&mut bound, parameter.elements())?;
+        } else if parameter.is_list() && index > 0 && is_in(&tokens[index - 1]) {
+            // `x IN :list` is the same as `x IN (:list)`.
+            bound.push('(');
+            push_list(&mut bound, parameter.elements())?;
+            bound.push(')');
         } else {
             // Without parentheses, the value -1 would turn `a -:x` into the comment `a --1`, and a text in
             // `SET :x = 1` would be read as the name of a column.
@@ -95,9 +100,11 @@ impl<'t> Unread<'t> {
 fn is_whole_list(tokens: &[TokenWithSpan], index: usize) -> bool {
     let Some(start) = index.checked_sub(2) else { return false };
     let [before, open, _, close, ..] = &tokens[start..] else { return false };
-    matches!(&before.token, Token::Word(word) if word.keyword == Keyword::IN)
-        && open.token == Token::LParen
-        && close.token == Token::RParen
+    is_in(before) && open.token == Token::LParen && close.token == Token::RParen
+}
+
+fn is_in(token: &TokenWithSpan) -> bool {
+    matches!(&token.token, Token::Word(word) if word.keyword == Keyword::IN)
 }
 
 /// Appends the literals of `values`, separated by commas.
@@ -127,6 +134,12 @@ fn push_literal(bound: &mut String, parameter: &Parameter) -> Result<()> {
         Parameter::Timestamp(at) => write!(bound, "TIMESTAMPTZ '{at}'"),
         Parameter::Interval(ms @ ..0) => write!(bound, "-INTERVAL '{} milliseconds'", ms.unsigned_abs()),
         Parameter::Interval(ms) => write!(bound, "INTERVAL '{ms} milliseconds'"),
+        Parameter::List(values) if list_kind(parameter).is_some() => {
+            bound.push('[');
+            push_list(bound, values)?;
+            bound.write_char(']')
+        }
+        Parameter::EmptyList(_) => bound.write_str("[]"),
         // This form takes one token for all elements, and 8 characters for each. Written as `[..]`, a vector
         // of 1,536 elements would exceed the limits on both the tokens and the length of an expression.
         Parameter::Vector(_) | Parameter::List(_) => {

@@ -15,14 +15,14 @@
 
 use std::{borrow::Cow, cmp::Ordering};
 
-use embergrid_base::row::{MAX_ROW_BYTES, Scalar};
+use embergrid_base::row::{ListRef, MAX_ROW_BYTES, Scalar};
 use embergrid_types::{Error, KeyRef, WrongUnit, shown_name};
 
 use super::{
     arithmetic::arithmetic,
     function::Function,
     function_table::epoch_function,
-    missing,
+    list, missing,
     node::{Comparand, Comparison, Junction, Node},
     scope::{RowInput, Stored, check_length},
     steps::MAX_ROW_STEPS,
@@ -417,6 +417,9 @@ pub(super) fn order(
         (Value::Timestamp(left), Value::Timestamp(right)) => Some(left.cmp(right)),
         (Value::Timestamp(left), Value::Int(right)) => Some(left.0.cmp(right)),
         (Value::Int(left), Value::Timestamp(right)) => Some(left.cmp(&right.0)),
+        (Value::List(left), Value::List(right)) => {
+            Some(list::order(ListRef::trusted(left), ListRef::trusted(right), row_input)?)
+        }
         _ => match (left.as_bytes(), right.as_bytes()) {
             (Some(left), Some(right)) => Some(order_of_bytes(left, right, row_input)?),
             _ => None,

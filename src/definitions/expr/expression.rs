@@ -89,6 +89,11 @@ impl Expr {
         if let Node::Column(column) = self.node { Some(column) } else { None }
     }
 
+    /// The value, if the expression is a constant.
+    pub fn as_constant(&self) -> Option<Scalar<'_>> {
+        if let Node::Constant(value) = &self.node { Some(value.scalar()) } else { None }
+    }
+
     /// Evaluates the expression. Integer overflow, integer division by zero and a failed cast are errors.
     pub fn eval<'v>(&'v self, row_input: &RowInput<'v>) -> Result<Value<'v>> {
         self.admit(row_input)

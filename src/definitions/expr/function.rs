@@ -16,6 +16,7 @@ use super::{
     eval::{Fault, compared, is_null},
     json::Extraction,
     like::Pattern,
+    list::ListFunction,
     math::Math,
     node::{Comparison, Node},
     random,
@@ -31,14 +32,15 @@ use super::{
     vector::VectorFunction,
 };
 
-/// A function or operator that evaluates all its arguments. Except for `IsDistinct`, it is null if one of
-/// them is.
+/// A function or operator that evaluates all its arguments. Except for `IsDistinct` and `x IN list`, it is
+/// null if one of them is.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Function {
     /// A function of numbers, with the static type of its first argument.
     Math(Math, Type),
     Text(Text),
     Vector(VectorFunction),
+    List(ListFunction),
     /// Unary minus.
     Negate,
     /// `RANDOM`, with the seed of this call. Its arguments identify the row.
@@ -123,6 +125,7 @@ impl Function {
             (Function::Math(function, first_type), arguments) => function.call(*first_type, arguments),
             (Function::Text(function), arguments) => function.call(arguments, row_input),
             (Function::Vector(function), arguments) => function.call(arguments, row_input),
+            (Function::List(function), arguments) => function.call(arguments, row_input),
             (Function::Negate, [Int(number)]) => number.checked_neg().map(Int).ok_or(Fault::Overflow),
             (Function::Negate, [Float(number)]) => Ok(Float(-*number)),
             (Function::Random { seed }, identity) => random::draw(*seed, identity, row_input).map(Float),

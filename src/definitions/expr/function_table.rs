@@ -256,10 +256,10 @@ pub(super) const TABLE: &[Entry] = &[
         "the first n characters. A negative n removes characters from the end instead",
     ),
     entry(
-        &["length"],
+        &["length", "len"],
         Callee::Text(Text::Length),
-        "LENGTH(text)",
-        "the number of characters in text, or the size of a `bytes` value",
+        "LENGTH(x)",
+        "the number of characters in text, of elements in a list, or the size of a `bytes` value",
     ),
     entry(&["ln"], Callee::Math(Math::Ln), "LN(x)", "the natural logarithm"),
     entry(&["log10", "log"], Callee::Math(Math::Log10), "LOG10(x)", "the logarithm to base 10"),

@@ -34,6 +34,7 @@ mod function;
 mod function_table;
 mod json;
 mod like;
+mod list;
 mod math;
 mod missing;
 mod network;

@@ -4,7 +4,7 @@
 //! [`constant`], while conditions and updates have the literal written into their text (see `bind`). The code
 //! that both ways need is here, so that they agree.
 
-use embergrid_base::row::{Parameter, Parameters, special_float};
+use embergrid_base::row::{ListBuf, ListKind, Parameter, Parameters, Scalar, special_float};
 use embergrid_types::{Error, Result, nearest, shown_name};
 use sqlparser::tokenizer::Location;
 
@@ -59,8 +59,35 @@ pub(super) fn constant(parameter: &Parameter) -> Result<(Value<'static>, Type)> 
         Parameter::Bytes(bytes) => (Value::Bytes(bytes.clone().into()), Type::Bytes),
         Parameter::Timestamp(time) => (Value::Timestamp(*time), Type::Timestamp),
         Parameter::Interval(ms) => (Value::Int(*ms), Type::Interval),
-        Parameter::Vector(_) | Parameter::List(_) => super::vector::constant(vector_of(parameter)?),
+        Parameter::Vector(_) | Parameter::List(_) | Parameter::EmptyList(_) => match list_kind(parameter) {
+            Some(kind) => {
+                super::list::constant(ListBuf::of(kind, parameter.elements().iter().map(list_element))?)
+            }
+            None => super::vector::constant(vector_of(parameter)?),
+        },
     })
+}
+
+/// The type of list that a parameter is: it has only integers, or only texts. Any other list is a vector.
+pub(super) fn list_kind(parameter: &Parameter) -> Option<ListKind> {
+    match parameter {
+        Parameter::EmptyList(kind) => Some(*kind),
+        Parameter::List(values) if values.iter().all(|value| matches!(value, Parameter::Int(_))) => {
+            Some(ListKind::I64)
+        }
+        Parameter::List(values) if values.iter().all(|value| matches!(value, Parameter::Str(_))) => {
+            Some(ListKind::Str)
+        }
+        _ => None,
+    }
+}
+
+fn list_element(value: &Parameter) -> Scalar<'_> {
+    match value {
+        Parameter::Int(number) => Scalar::I64(*number),
+        Parameter::Str(text) => Scalar::Str(text),
+        _ => Scalar::Null,
+    }
 }
 
 /// The shortest literal of a finite float. It is a decimal where that is exact, so that `score = :x` finds
@@ -85,8 +112,8 @@ pub(super) fn vector_of(parameter: &Parameter) -> Result<Vec<u8>> {
     match bytes {
         Some(bytes) if !bytes.is_empty() => Ok(bytes),
         _ => Err(Error::invalid("the list is not a vector").hint(
-            "a vector needs at least one number, and all within the range of f32; other lists work only in \
-             `IN (:list)`",
+            "a vector has numbers within the range of f32, and a list has only integers or only texts; other \
+             values work only in `IN (:list)`",
         )),
     }
 }

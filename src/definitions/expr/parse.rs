@@ -91,6 +91,11 @@ impl Dialect for Sql {
         true
     }
 
+    /// `x IN list`, which sqlparser reads as `x IN (list)`.
+    fn supports_in_unparenthesized_expr(&self) -> bool {
+        true
+    }
+
     fn is_identifier_start(&self, char: char) -> bool {
         char.is_alphabetic() || char == '_'
     }

@@ -51,7 +51,7 @@ impl Text {
 
         let (signatures, result, expected): (&[&[Type]], _, _) = match self {
             Text::Hash => (&[&[Str], &[Bytes], &[Int]], Int, "one string, bytes or integer"),
-            Text::Length => (&[&[Str], &[Bytes]], Int, "one text or bytes"),
+            Text::Length => (&[&[Str], &[Bytes]], Int, "one text, bytes or list"),
             Text::InNetwork => (&[&[Str, Str]], Bool, "two texts"),
             Text::Left | Text::Network | Text::Right => (&[&[Str, Int]], Str, "a string and an integer"),
             Text::AsQuery | Text::Lower | Text::Upper => (&[&[Str]], Str, "one text"),

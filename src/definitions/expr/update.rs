@@ -13,7 +13,7 @@ use sqlparser::ast;
 use super::{
     Expr, Predicate, RowInput, Scope, StepBudget,
     cast::Target,
-    compile::{compile, converted},
+    compile::{adapted_list, compile, converted},
     parse,
     parse::position,
     regex,
@@ -69,7 +69,7 @@ impl Update {
                 (text, Type::Str) if column.kind == Kind::Timestamp => {
                     (converted(text, Type::Str, Target::Time(Type::Timestamp)), Type::Timestamp)
                 }
-                typed => typed,
+                typed => adapted_list(typed, Type::of_column(column.kind)),
             };
             check_assignable(column, value_type, &at)?;
             check_literal(column, &tree)?;

@@ -56,8 +56,13 @@ impl Entry {
     /// The work to read or write the row, in bytes.
     pub(super) fn row_weight(&self) -> usize {
         let weight = |kind: Kind| COLUMN_WEIGHT + kind.fixed_bytes().unwrap_or(0);
-        let columns = self.task.map.map.schema().into_iter().flat_map(|schema| schema.columns());
-        columns.map(|column| weight(column.kind)).sum::<usize>() + self.row().map_or(0, <[u8]>::len) / 16
+        let columns = self.task.map.map.schema().map_or(&[][..], |schema| schema.columns());
+
+        // Texts are copied as a whole, but lists are converted element by element, as vectors are.
+        let has_lists = columns.iter().any(|column| matches!(column.kind, Kind::List(_)));
+        let row_bytes = self.row().map_or(0, <[u8]>::len);
+        let contents = if has_lists { row_bytes } else { row_bytes / 16 };
+        columns.iter().map(|column| weight(column.kind)).sum::<usize>() + contents
     }
 
     pub(super) fn get_key(&mut self) {

@@ -110,7 +110,7 @@ pub(super) fn set_column(builder: &mut Builder<'_>, at: usize, value: &ValueRef<
 
     match to_scalar(value) {
         Some(scalar) => builder.set(at, scalar),
-        // A vector, a large integer, or something that no column holds.
+        // A vector, a list, a large integer, or something that no column holds.
         None => match serde_json::to_value(AsJson(value)) {
             Ok(json) => set_json(builder, at, &json),
             Err(error) => Err(Error::invalid(format!("the column `{}`: {error}", column.name))),

@@ -61,8 +61,8 @@ impl ScoreRequest {
                     Error::not_found(format!("the feature `{name}` is not given"))
                         .hint("pass null for a missing value")
                 };
-                let kind = observe(values.get(name.as_str()).ok_or_else(missing)?)
-                    .feature_kind(input.feature_kind(at))?;
+                let value = values.get(name.as_str()).ok_or_else(missing)?;
+                let kind = column_kind(value, input.feature_kind(at))?;
                 columns.insert(name, Column::new(name, kind).nullable());
             }
         }
@@ -85,11 +85,11 @@ impl ScoreRequest {
     }
 }
 
-/// Describes the type of a value, from which the type of its column is inferred.
-fn observe(value: &ValueRef<'_>) -> Observed {
+/// Infers the type of the column for a value that the model reads as `input`.
+fn column_kind(value: &ValueRef<'_>, input: Kind) -> Result<Kind> {
     let mut observed = Observed::default();
     match (value, msgpack::to_scalar(value)) {
-        (ValueRef::Array(elements), _) => observed.add(Kind::Vector(elements.len() as u32)),
+        (ValueRef::Array(elements), _) => observed.add(Kind::of_array(input, elements.len() as u32)),
         (_, Some(Scalar::I64(integer))) => observed.add_integer(integer),
         (_, scalar) => {
             if let Some(kind) = scalar.and_then(|scalar| scalar.kind()) {
@@ -97,5 +97,5 @@ fn observe(value: &ValueRef<'_>) -> Observed {
             }
         }
     }
-    observed
+    observed.feature_kind(input)
 }

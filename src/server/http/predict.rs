@@ -120,7 +120,7 @@ impl Feature {
             Some(b'"') if is_integer(value.trim_matches('"')) => self.add(value.trim_matches('"')),
             Some(b'[') => {
                 let len = serde_json::from_str::<Vec<IgnoredAny>>(value).map_or(0, |elements| elements.len());
-                self.values.add(Kind::Vector(len as u32));
+                self.values.add(Kind::of_array(self.input, len as u32));
             }
             // Null has no type. Anything else is rejected when its row is packed.
             _ => {}

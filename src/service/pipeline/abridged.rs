@@ -1,18 +1,18 @@
 //! Shortens the row in the reply to a forwarded write, if the client will not get that row.
 //!
 //! A write is *forwarded* if the client has sent it to a node that does not lead its partition. That node
-//! reads only the row's scores, its decisions and the status column `CONTEXT`, so the other texts and bytes
-//! can be emptied. This matters because a short request can make a long row, by patching it or copying
-//! columns from another map, and the replies of a batch must fit into one message.
+//! reads only the row's scores, its decisions and the status column `CONTEXT`, so the other texts, bytes
+//! and lists can be emptied. This matters because a short request can make a long row, by patching it or
+//! copying columns from another map, and the replies of a batch must fit into one message.
 
-use embergrid_base::row::{CONTEXT, Kind, Scalar, Schema, with_scores};
+use embergrid_base::row::{CONTEXT, Kind, ListRef, Scalar, Schema, with_scores};
 use embergrid_core::store::{Parts, Record};
 
 /// Shorter rows are not worth a copy.
 const MIN_BYTES: usize = 4 << 10;
 
-/// A copy of a long row in which the texts and bytes that the forwarding node does not read are empty; none
-/// if the row stays as it is.
+/// A copy of a long row in which the texts, bytes and lists that the forwarding node does not read are empty;
+/// none if the row stays as it is.
 pub(super) fn abridged(schema: &Schema, record: &Record) -> Option<Record> {
     if record.size() < MIN_BYTES {
         return None;
@@ -24,6 +24,7 @@ pub(super) fn abridged(schema: &Schema, record: &Record) -> Option<Record> {
         .filter_map(|(index, column)| match column.kind {
             Kind::Str => Some((index, Scalar::Str(""))),
             Kind::Bytes => Some((index, Scalar::Bytes(&[]))),
+            Kind::List(kind) => Some((index, Scalar::List(ListRef::empty(kind)))),
             _ => None,
         })
         .collect();

@@ -46,7 +46,7 @@ pub(super) struct ReadColumns {
     columns: Columns,
     /// The key of the row, or of the entity's window states.
     key: Key,
-    /// The most bytes of texts, bytes and vectors that the answer may have.
+    /// The most bytes of texts, bytes, vectors and lists that the answer may have.
     max_bytes: usize,
 }
 
@@ -155,6 +155,8 @@ fn content_bytes(value: Scalar<'_>) -> usize {
         Scalar::Str(text) => text.len(),
         Scalar::Bytes(bytes) => bytes.len(),
         Scalar::Vector(vector) => vector.len() * size_of::<f32>(),
+        // Each element becomes a parameter of its own.
+        Scalar::List(list) => list.len() * size_of::<Parameter>() + list.as_bytes().len(),
         _ => 0,
     }
 }

@@ -2,7 +2,9 @@
 
 use std::sync::LazyLock;
 
-use embergrid_base::row::{Builder, Column, Kind, Parameter, Parameters, RowRef, Scalar, Schema, VectorRef};
+use embergrid_base::row::{
+    Builder, Column, Kind, ListBuf, ListKind, Parameter, Parameters, RowRef, Scalar, Schema, VectorRef,
+};
 use embergrid_definitions::expr::{
     Argument, Expr, Models, Predicate, RecordExpr, RowInput, Scope, Select, SelectContext, Statement,
     StepBudget, Update, bind,
@@ -20,6 +22,8 @@ static SCHEMA: LazyLock<Schema> = LazyLock::new(|| {
         Column::new("blob", Kind::Bytes).nullable(),
         Column::new("at", Kind::Timestamp).nullable(),
         Column::new("embedding", Kind::Vector(3)).nullable(),
+        Column::new("ids", Kind::List(ListKind::I64)).nullable(),
+        Column::new("tags", Kind::List(ListKind::Str)).nullable(),
         Column::score("score", Kind::F32),
     ];
     Schema::new(SchemaId(7), columns).expect("a schema")
@@ -27,6 +31,8 @@ static SCHEMA: LazyLock<Schema> = LazyLock::new(|| {
 
 /// One row of nulls, one of values at the ends of their ranges.
 static ROWS: LazyLock<[Vec<u8>; 2]> = LazyLock::new(|| {
+    let ids = ListBuf::of(ListKind::I64, [i64::MIN, i64::MAX].map(Scalar::I64)).expect("integers");
+    let tags = ListBuf::of(ListKind::Str, ["", "zw\u{f6}lf"].map(Scalar::Str)).expect("texts");
     let values = [
         Scalar::Bool(true),
         Scalar::I32(i32::MIN),
@@ -37,6 +43,8 @@ static ROWS: LazyLock<[Vec<u8>; 2]> = LazyLock::new(|| {
         Scalar::Bytes(&[0, 0xff]),
         Scalar::Timestamp(Timestamp(1_709_251_199_999)),
         Scalar::Vector(VectorRef::from_le_bytes(&[0; 12])),
+        ids.scalar(),
+        tags.scalar(),
     ];
     let mut full = Builder::new(&SCHEMA);
     for (i, value) in values.into_iter().enumerate() {

@@ -2,7 +2,9 @@
 
 use std::sync::LazyLock;
 
-use embergrid_base::row::{Builder, Column, Editor, Kind, RowRef, Schema, Writer, check, read_json};
+use embergrid_base::row::{
+    Builder, Column, Editor, Kind, ListKind, RowRef, Schema, Writer, check, read_json,
+};
 use embergrid_core::store::Record;
 use embergrid_types::{Key, SchemaId, placement_hash};
 
@@ -22,6 +24,8 @@ static SCHEMA: LazyLock<Schema> = LazyLock::new(|| {
     ];
     let schema = Schema::new(SchemaId(7), columns.clone()).expect("a schema");
     columns.insert(9, Column::new("note", Kind::Str).nullable());
+    columns.insert(10, Column::new("ids", Kind::List(ListKind::I64)).nullable());
+    columns.insert(11, Column::new("tags", Kind::List(ListKind::Str)).nullable());
     columns.push(Column::score("label", Kind::Str));
     schema.evolve(SchemaId(8), columns, &[]).expect("a later one")
 });

@@ -13,7 +13,7 @@ use serde::{
 };
 
 use super::{MAX_PARAMETER_VALUES, Parameter};
-use crate::row::{Kind, Scalar, special_float};
+use crate::row::{Kind, ListKind, Scalar, special_float};
 
 const TYPED: &str = "an object with one of `timestamp`, `interval_ms`, `bytes` and `float`";
 
@@ -32,6 +32,7 @@ enum Tagged {
     Interval(i64),
     Vector(Vec<f32>),
     List(Vec<Parameter>),
+    EmptyList(ListKind),
 }
 
 impl Serialize for Parameter {
@@ -54,7 +55,7 @@ impl Serialize for Parameter {
             Parameter::Vector(elements) => {
                 serializer.collect_seq(elements.iter().copied().map(Parameter::from))
             }
-            Parameter::List(values) => serializer.collect_seq(values),
+            Parameter::List(_) | Parameter::EmptyList(_) => serializer.collect_seq(self.elements()),
         }
     }
 }
@@ -163,7 +164,7 @@ impl JsonSchema for Parameter {
         json_schema!({
             "type": ["null", "boolean", "number", "string", "array", "object"],
             "items": { "type": ["null", "boolean", "number", "string", "object"] },
-            "description": "An array is the list of `IN (:name)`, or a vector. What JSON lacks is an object: \
+            "description": "An array is a list, as in `IN (:name)`, or a vector. What JSON lacks is an object: \
                 `{\"timestamp\": \"2024-01-31T12:00:00Z\"}`, `{\"interval_ms\": 60000}`, \
                 `{\"bytes\": BASE64}` or `{\"float\": \"Infinity\"}`.",
         })

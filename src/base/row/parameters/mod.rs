@@ -10,7 +10,7 @@ use embergrid_types::{Error, Result, Timestamp, shown_name};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Kind, MAX_NAME_BYTES, MAX_ROW_BYTES, Scalar};
+use super::{Kind, ListKind, MAX_NAME_BYTES, MAX_ROW_BYTES, Scalar};
 
 /// The most values in the parameters of one request. Each element of a list counts.
 pub const MAX_PARAMETER_VALUES: usize = 65_536;
@@ -41,9 +41,12 @@ pub enum Parameter {
     Interval(i64),
     /// A vector.
     Vector(Vec<f32>),
-    /// The values of `IN (:list)`, which are neither lists nor vectors. Elsewhere, a list of numbers is a
-    /// vector.
+    /// The values of `IN (:list)`, which are neither lists nor vectors. Elsewhere, integers are a
+    /// `list<i64>`, texts a `list<str>`, and other numbers a vector.
     List(Vec<Parameter>),
+    /// An empty list of a known type, as copied from a column. Without the type, `:tags[1] = 'a'` would
+    /// compile for some rows of a lookup and not for others.
+    EmptyList(ListKind),
 }
 
 impl Parameter {
@@ -60,11 +63,20 @@ impl Parameter {
 
     /// The elements of a list, or else the value itself.
     pub fn elements(&self) -> &[Parameter] {
-        if let Parameter::List(values) = self { values } else { std::slice::from_ref(self) }
+        match self {
+            Parameter::List(values) => values,
+            Parameter::EmptyList(_) => &[],
+            _ => std::slice::from_ref(self),
+        }
+    }
+
+    /// Whether it is a list of any values.
+    pub fn is_list(&self) -> bool {
+        matches!(self, Parameter::List(_) | Parameter::EmptyList(_))
     }
 
     fn check(&self) -> Result<()> {
-        let is_nested = |value: &Parameter| matches!(value, Parameter::List(_) | Parameter::Vector(_));
+        let is_nested = |value: &Parameter| value.is_list() || matches!(value, Parameter::Vector(_));
         match self {
             Parameter::List(values) if values.iter().any(is_nested) => {
                 Err(Error::invalid("a list holds single values, not lists or vectors"))
@@ -170,6 +182,7 @@ impl From<Scalar<'_>> for Parameter {
             Scalar::Bytes(bytes) => Parameter::Bytes(bytes.to_vec()),
             Scalar::Timestamp(at) => at.into(),
             Scalar::Vector(vector) => Parameter::Vector(vector.iter().collect()),
+            Scalar::List(list) if list.is_empty() => Parameter::EmptyList(list.kind()),
             Scalar::List(list) => Parameter::List(list.iter().map(Parameter::from).collect()),
         }
     }

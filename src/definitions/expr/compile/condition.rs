@@ -6,13 +6,14 @@
 //!
 //! Compiled values are passed around with their syntax trees, which give error messages their position.
 
+use embergrid_base::row::{ListRef, Parameter};
 use embergrid_types::{Error, Result, TimeUnit, check_expression_length};
 use sqlparser::ast::{BinaryOperator, Expr, Value as Literal, ValueWithSpan};
 
 use super::{
     Compiler, Typed, at, constant_text,
     fields::{among_compared, demanded},
-    start, timestamp,
+    list, start, timestamp,
 };
 use crate::expr::{
     decimal,
@@ -104,30 +105,38 @@ impl Compiler<'_> {
         Ok((Node::Compare { op, left: left.boxed(), right: right.boxed() }, Type::Bool))
     }
 
-    /// `operand [NOT] IN (..)`.
+    /// `operand [NOT] IN (..)`, or `operand [NOT] IN list`, which is the same as `operand [NOT] IN (list)`.
     pub(super) fn in_list(
         &self,
         operand: &Expr,
-        list: &[Expr],
+        items: &[Expr],
         negated: bool,
         depth: usize,
     ) -> Result<Typed> {
-        let (node, list) = match list {
-            // In `x IN (:list)`, the one parameter stands for all of its elements.
-            [tree] if let Some(parameter) = self.placeholder(tree)? => {
-                let compiled = (self.expr(operand, depth)?, operand);
-                let values = parameter.elements().iter().map(|value| Ok((self.element(value)?, tree)));
-                typed_comparands(compiled, values.collect::<Result<_>>()?)?
-            }
-            _ => self.comparands(operand, list.iter(), depth)?,
+        let [item] = items else {
+            let (node, comparands) = self.comparands(operand, items.iter(), depth)?;
+            return Ok(membership(node, comparands, negated));
         };
 
-        // A list that cannot be made a set of constants is handed back, and compared element by element.
-        Ok(match ConstantSet::of(list) {
-            Ok(set) => Function::In { set: set.into(), negated }.of([node], Type::Bool),
-            Err(list) if list.is_empty() => (Node::Constant(Value::Bool(negated)), Type::Bool),
-            Err(list) => (Node::In { of: node.boxed(), list, negated }, Type::Bool),
-        })
+        // A single item that is a list stands for all of its elements, unless the operand is a list too.
+        let operand = (self.expr(operand, depth)?, operand);
+        let is_of_lists = matches!(operand, ((_, Type::List(_)), _));
+        let values: Vec<Typed> = match self.placeholder(item)? {
+            // Unlike other lists, a parameter may have values of any type, and nulls.
+            Some(Parameter::List(values)) if !is_of_lists => {
+                values.iter().map(|value| self.element(value)).collect::<Result<_>>()?
+            }
+            _ => match self.expr(item, depth)? {
+                value if is_of_lists => vec![value],
+                (Node::Constant(Value::List(bytes)), _) => self.elements(ListRef::trusted(&bytes))?,
+                (node, Type::List(kind)) => return list::contains(operand, node, kind, negated),
+                value => vec![value],
+            },
+        };
+
+        let values = values.into_iter().map(|value| (value, item)).collect();
+        let (node, comparands) = typed_comparands(operand, values)?;
+        Ok(membership(node, comparands, negated))
     }
 
     /// `operand [NOT] BETWEEN low AND high`.
@@ -189,6 +198,16 @@ impl Compiler<'_> {
             return Err(Error::invalid(format!("the pattern ends with its escape character{}", at(pattern))));
         };
         Ok(Function::Like { pattern: pattern.into(), negated }.of([node], Type::Bool))
+    }
+}
+
+/// The node for `operand [NOT] IN (comparands)`.
+fn membership(operand: Node, comparands: Vec<Comparand>, negated: bool) -> Typed {
+    // A list that cannot be made a set of constants is handed back, and compared element by element.
+    match ConstantSet::of(comparands) {
+        Ok(set) => Function::In { set: set.into(), negated }.of([operand], Type::Bool),
+        Err(list) if list.is_empty() => (Node::Constant(Value::Bool(negated)), Type::Bool),
+        Err(list) => (Node::In { of: operand.boxed(), list, negated }, Type::Bool),
     }
 }
 
@@ -308,6 +327,6 @@ fn literal_as(
             })?;
             None
         }
-        _ => None,
+        _ => list::literal_as(other, literal),
     })
 }

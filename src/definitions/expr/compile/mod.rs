@@ -17,6 +17,7 @@ mod fields;
 mod interval;
 mod join;
 mod json;
+mod list;
 mod operand;
 mod parameter;
 mod random;
@@ -38,11 +39,11 @@ use sqlparser::{
     tokenizer::Location,
 };
 
-pub(super) use self::select::select;
 use self::{
     aggregate::Aggregates, attachment::StatementState, condition::LikeOptions, select::Aliases,
     subquery::Subquery,
 };
+pub(super) use self::{list::adapted_list, select::select};
 use super::{
     calendar::Field,
     cast::Target,
@@ -235,7 +236,7 @@ impl<'a> Compiler<'a> {
                 Err(unsupported(left)
                     .hint("in place of ANY and ALL, write `x IN (:list)` or `x NOT IN (:list)`"))
             }
-            Expr::Array(array) => self.vector(&array.elem, depth),
+            Expr::Array(array) => self.array(&array.elem, depth),
             _ => Err(unsupported(tree)),
         }
     }

@@ -14,7 +14,7 @@ use super::{
     Compiler, Typed, at,
     condition::{comparand_of, with_typed_fields},
     fields::{among_compared, among_results, demanded},
-    json, start,
+    json, list, start,
     text::concatenation,
     time, timestamp, unsupported, widened,
 };
@@ -25,6 +25,7 @@ use crate::expr::{
     function::Function,
     function_table::{self, Callee, Entry},
     json::Output,
+    list::ListFunction,
     math::Math,
     node::{Comparison, Node, Operator},
     parse::IN_NETWORK,
@@ -286,6 +287,10 @@ impl Compiler<'_> {
                 try_call(typed, self.paths.is_some()).ok_or_else(|| wrong("one value without aggregates"))
             }
             (Callee::Math(function), _) => math_call(function, typed).map_err(wrong),
+            (Callee::Text(Text::Length), 1) if matches!(typed[0], ((_, Type::List(_)), _)) => {
+                let ((list, _), _) = typed.remove(0);
+                Ok(Function::List(ListFunction::Length).of([list], Type::Int))
+            }
             (Callee::Text(function), _) => text_call(function, typed, position, wrong),
         }
     }
@@ -362,6 +367,11 @@ fn joined(results: Vec<(Typed, &Expr)>) -> Result<(Vec<Node>, Type)> {
                 *typed = (Node::Constant(Value::Timestamp(parsed)), time);
             }
         }
+    }
+
+    // A constant list adapts to the other results, as in `COALESCE(tags, [])` or `COALESCE(vector, [0, 0])`.
+    if let Some(other) = list::among_results(&results) {
+        results = results.into_iter().map(|(value, tree)| (list::adapted_list(value, other), tree)).collect();
     }
 
     let mut whole = Type::Null;

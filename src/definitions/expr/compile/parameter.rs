@@ -43,7 +43,7 @@ impl<'a> Compiler<'a> {
     }
 
     /// Counts memory against [`MAX_BYTES`].
-    fn charge(&self, bytes: usize) -> Result<()> {
+    pub(super) fn charge(&self, bytes: usize) -> Result<()> {
         self.parameter_bytes.update(|before| before + bytes);
         if self.parameter_bytes.get() <= MAX_BYTES {
             return Ok(());

@@ -216,8 +216,8 @@ fn check_distinct(outputs: &[Expr], order: &[(Expr, Direction)], scope: &Scope<'
 /// Checks that rows can be grouped or sorted by an expression.
 fn check_key(expr: &Expr) -> Result<()> {
     match expr.value_type() {
-        Type::Vector(_) => Err(Error::invalid(format!(
-            "rows cannot be grouped or sorted by the vector `{}`",
+        unordered @ (Type::Vector(_) | Type::List(_)) => Err(Error::invalid(format!(
+            "rows cannot be grouped or sorted by the {unordered} `{}`",
             shown_name(expr.text())
         ))),
         _ => Ok(()),

@@ -77,16 +77,17 @@ impl Call {
         Ok(Signature { function, argument, is_distinct, order, result })
     }
 
-    /// Checks for vectors, and for a `DISTINCT`, `ORDER BY` or `WITHIN GROUP` that the form does not take.
+    /// Checks for vectors and lists, and for a `DISTINCT`, `ORDER BY` or `WITHIN GROUP` that the form does
+    /// not take.
     fn check_clauses(&self, form: Form) -> Checked<()> {
         let sort_terms = self.order.iter().chain(&self.within_group).map(|(term, _)| term);
-        let has_vector = self
+        let has_elements = self
             .arguments
             .iter()
             .chain(sort_terms)
-            .any(|(_, value_type)| matches!(value_type, Type::Vector(_)));
-        if has_vector && (form != Form::Count || self.is_distinct) {
-            return Err("no vector");
+            .any(|(_, value_type)| matches!(value_type, Type::Vector(_) | Type::List(_)));
+        if has_elements && (form != Form::Count || self.is_distinct) {
+            return Err("no vector or list");
         }
         if !self.order.is_empty() && form != Form::StringAgg {
             return Err("no ORDER BY after its arguments");

@@ -1,13 +1,15 @@
-//! Compiles expressions on vectors of `f32`: literals such as `[1, 2]`, subscripts and distances. The length
-//! of a vector is part of its type, so mismatched lengths are found at compile time.
+//! Compiles expressions on vectors of `f32`: literals such as `[0.5, 2]`, subscripts and distances. The
+//! length of a vector is part of its type, so mismatched lengths are found at compile time. Lists share the
+//! syntax of literals and subscripts.
 
 use embergrid_base::row::VectorRef;
 use embergrid_types::{Error, Result};
 use sqlparser::ast::{AccessExpr, Expr, Subscript};
 
-use super::{Compiler, Typed, at, exactly, unsupported};
+use super::{Compiler, Typed, at, exactly, list, unsupported};
 use crate::expr::{
     function::Function,
+    list::ListFunction,
     node::Node,
     record::Demand,
     value::{Type, Value},
@@ -15,25 +17,29 @@ use crate::expr::{
 };
 
 impl Compiler<'_> {
-    /// Compiles a vector that is built from its elements: `[x, ..]`.
-    pub(super) fn vector(&self, elements: &[Expr], depth: usize) -> Result<Typed> {
-        if elements.is_empty() {
-            return Err(Error::invalid("a vector needs at least one element"));
+    /// Compiles `[x, ..]`: a list if it has only constant integers or only constant texts, and otherwise a
+    /// vector.
+    pub(super) fn array(&self, elements: &[Expr], depth: usize) -> Result<Typed> {
+        let compiled = elements.iter().map(|tree| self.operand(tree, Demand::Number, depth));
+        let compiled: Vec<Typed> = compiled.collect::<Result<_>>()?;
+        if let Some(list) = list::literal(&compiled)? {
+            return Ok(list);
         }
 
         let mut nodes = Vec::with_capacity(elements.len());
-        for tree in elements {
-            let (node, other) = self.operand(tree, Demand::Number, depth)?;
+        for ((node, other), tree) in compiled.into_iter().zip(elements) {
             if !other.is_numeric() && other != Type::Null {
-                return Err(Error::invalid(format!("a vector holds numbers, not {other}{}", at(tree)))
-                    .hint("to test for one of several values, write `x IN (a, b)`"));
+                return Err(Error::invalid(format!("a vector holds numbers, not {other}{}", at(tree))).hint(
+                    "a list takes only constants; to test for one of several values, write `x IN (a, b)`",
+                ));
             }
             nodes.push(node);
         }
         Ok(Function::Vector(VectorFunction::Build).of(nodes, Type::Vector(elements.len() as u32)))
     }
 
-    /// Compiles `v[i]`, which counts from 1. `v` may be a qualified name, as in `map.column[1]`.
+    /// Compiles `v[i]` of a vector or a list, which counts from 1. `v` may be a qualified name, as in
+    /// `map.column[1]`.
     pub(super) fn subscript(&self, root: &Expr, chain: &[AccessExpr], depth: usize) -> Result<Typed> {
         let ((operand, of_type), index) = match (root, chain) {
             (_, [AccessExpr::Subscript(Subscript::Index { index })]) => (self.expr(root, depth)?, index),
@@ -53,8 +59,12 @@ impl Compiler<'_> {
             (Type::Vector(_) | Type::Null, _) if index_type.fits(Type::Int) => {
                 Ok(Function::Vector(VectorFunction::Element).of([operand, index], Type::Single))
             }
+            (Type::List(kind), _) if index_type.fits(Type::Int) => {
+                Ok(Function::List(ListFunction::Element)
+                    .of([operand, index], Type::of_column(kind.element())))
+            }
             _ => Err(Error::invalid(format!(
-                "`v[i]` takes a vector and an integer, not {of_type} and {index_type}{}",
+                "`v[i]` takes a vector or a list, and an integer, not {of_type} and {index_type}{}",
                 at(root)
             ))),
         }
@@ -66,7 +76,9 @@ pub(super) fn distance(
     distance: Distance,
     arguments: Vec<(Typed, &Expr)>,
 ) -> std::result::Result<Typed, String> {
-    let [(a, a_type), (b, b_type)] = exactly(arguments).ok_or("two vectors")?;
+    // `[1, 2]` stands for a vector here. It keeps its own length, whichever the given type has.
+    let vectors: [Typed; 2] = exactly(arguments).ok_or("two vectors")?;
+    let [(a, a_type), (b, b_type)] = vectors.map(|value| list::adapted_list(value, Type::Vector(0)));
 
     // With a NaN every distance would be null, and a search for the nearest rows would return arbitrary ones.
     if is_constant_with_nan(&a) || is_constant_with_nan(&b) {

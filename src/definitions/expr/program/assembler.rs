@@ -9,7 +9,7 @@
 
 use std::{collections::BTreeSet, mem};
 
-use embergrid_base::row::Schema;
+use embergrid_base::row::{Kind, Schema};
 
 use super::{
     Program,
@@ -26,6 +26,8 @@ use crate::expr::{Expr, Value, node::Node};
 /// and needs no mask.
 pub(super) struct Assembler {
     pub(super) program: Program,
+    /// The columns that the program reads, and that hold texts or bytes.
+    pub(super) text_columns: Vec<usize>,
     /// The first free register.
     top: usize,
     /// The innermost handler, to which the code that follows sends its faults.
@@ -46,6 +48,10 @@ impl Assembler {
         is_strict: bool,
     ) -> Self {
         let read: BTreeSet<usize> = expressions.flat_map(Expr::columns).collect();
+        let is_text = |column: &usize| {
+            schema.slot(*column).is_some_and(|slot| matches!(slot.kind(), Kind::Str | Kind::Bytes))
+        };
+        let text_columns = read.iter().copied().filter(is_text).collect();
         let columns: Vec<_> = read
             .into_iter()
             .filter_map(|column| Some((column, schema.slot(column)?)))
@@ -54,7 +60,7 @@ impl Assembler {
 
         let top = columns.len();
         let program = Program { schema: schema.id(), columns, registers: top, ..Program::default() };
-        Assembler { program, top, handler: HandlerId::default(), branches: 0, is_strict }
+        Assembler { program, text_columns, top, handler: HandlerId::default(), branches: 0, is_strict }
     }
 
     pub(super) fn finish(mut self) -> Program {

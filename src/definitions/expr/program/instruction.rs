@@ -30,7 +30,7 @@ pub(super) enum Class {
     Int,
     Timestamp,
     Float,
-    /// A text, bytes or a vector.
+    /// A text, bytes, a vector or a list.
     Text,
 }
 

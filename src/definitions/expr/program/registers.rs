@@ -2,8 +2,8 @@
 //! value for each *lane*, which is a row of the batch.
 //!
 //! A register is a run of 64-bit words: two masks with a bit for each lane, and then the bits of the value in
-//! each lane. This covers the *primitive* values: bools, integers, timestamps and floats. Texts, bytes and
-//! vectors are kept in a separate table. The words are `Cell`s, so that an instruction can write one register
+//! each lane. This covers the *primitive* values: bools, integers, timestamps and floats. All other values,
+//! such as texts, are kept in a separate table. The words are `Cell`s, so that an instruction can write one register
 //! while it reads others.
 //!
 //! The first registers hold the primitive columns that the program reads, which are loaded once for the
@@ -54,7 +54,7 @@ impl RegisterRef<'_> {
         self.bits.iter().rev().fold(0, |lanes, bits| lanes << 1 | u64::from(predicate(bits.get())))
     }
 
-    /// The value in one lane, given the class of the register; `None` for a text, bytes or a vector.
+    /// The value in one lane, given the class of the register; `None` if it is not primitive.
     #[inline(always)]
     fn primitive(self, class: Class, lane: usize) -> Option<Scalar<'static>> {
         let bits = self.bits[lane].get();
@@ -202,7 +202,7 @@ impl<'a, const LANES: usize> Registers<'a, LANES> {
         (usize::from(register.index) - self.first_text) * self.rows() + lane
     }
 
-    /// The value in one lane; `None` for a text, bytes or a vector.
+    /// The value in one lane; `None` if it is not primitive.
     #[inline(always)]
     pub(super) fn primitive(&self, register: Register, lane: usize) -> Option<Scalar<'static>> {
         self.get(register).primitive(register.class, lane)

@@ -31,7 +31,7 @@ pub struct ScanProgram {
     has_condition: bool,
     /// The steps of all operations for one row, apart from those that depend on the length of a value.
     fixed_steps: usize,
-    /// The number of operations that read a column of texts, bytes or vectors.
+    /// The number of operations that read a column of texts, bytes, vectors or lists.
     long_reads: usize,
     reads_key: bool,
 }
@@ -130,6 +130,7 @@ impl ScanProgram {
                     match values.get(lane) {
                         Scalar::Str(text) => steps.spend(text.len() as u64),
                         Scalar::Bytes(bytes) => steps.spend(bytes.len() as u64),
+                        Scalar::List(list) => steps.spend(list.as_bytes().len() as u64),
                         _ => continue,
                     };
                 }

@@ -122,8 +122,10 @@ impl Assembler {
 
     /// Whether a node is a column or a constant that holds a text or bytes.
     fn is_text_leaf(&self, node: &Node) -> bool {
-        matches!(node, Node::Column(_) | Node::Constant(Value::Str(_) | Value::Bytes(_)))
-            && self.column(node).is_none()
+        match node {
+            Node::Column(column) => self.text_columns.contains(column),
+            other => matches!(other, Node::Constant(Value::Str(_) | Value::Bytes(_))),
+        }
     }
 
     /// Lets the interpreter read a leaf that is not loaded into a register beforehand.

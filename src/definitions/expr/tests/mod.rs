@@ -5,6 +5,7 @@ mod bounds;
 mod dates;
 mod hostile;
 mod json;
+mod lists;
 mod missing;
 mod parameters;
 mod programs;

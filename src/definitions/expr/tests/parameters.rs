@@ -82,7 +82,7 @@ fn what_does_not_fit_is_rejected() {
         ("small = ?", 1.into(), "write it as `:name`"),
         ("small = :x", "7".into(), "cannot be compared"),
         ("small = :x", [7].into(), "cannot be compared"),
-        ("dot(embedding, :x)", ["a", "b"].into(), "the list is not a vector"),
+        ("dot(embedding, :x)", ["a", "b"].into(), "not vector and list<str>"),
         ("dot(embedding, :x)", [1e300, 1.0].into(), "the list is not a vector"),
         ("name ~ :x", "a".repeat(20_000).into(), "64 KiB"),
     ];

@@ -1,7 +1,7 @@
 //! Programs against their oracle, the interpreter: the same values, errors and steps for generated
 //! expressions and batches.
 
-use embergrid_base::row::Editor;
+use embergrid_base::row::{Editor, ListRef};
 use proptest::{prelude::*, test_runner::TestRng};
 
 use super::*;
@@ -90,7 +90,7 @@ fn cell(rng: &mut TestRng, kind: Kind) -> Scalar<'static> {
             Scalar::Timestamp(pick(rng, &[Timestamp(0), Timestamp(1_709_251_198_250), Timestamp::LATEST]))
         }
         Kind::Vector(_) => Scalar::Vector(VectorRef::from_le_bytes(&[0; 8])),
-        Kind::List(kind) => Scalar::List(embergrid_base::row::ListRef::empty(kind)),
+        Kind::List(kind) => Scalar::List(ListRef::empty(kind)),
     }
 }
 

@@ -102,7 +102,9 @@ fn feature_schema(version: &ModelVersion, rows: &dyn RowFile) -> Result<Schema> 
     for input in &version.inputs {
         for ((at, name), len) in input.features.iter().enumerate().zip(vector_lens(input, rows)?) {
             if columns.iter().all(|column| column.name != *name) {
-                columns.push(Column::new(name, len.map_or(element_kind(input, at), Kind::Vector)).nullable());
+                let element = element_kind(input, at);
+                let kind = len.map_or(element, |len| Kind::of_array(element, len));
+                columns.push(Column::new(name, kind).nullable());
             }
         }
     }
