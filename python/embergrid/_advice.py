@@ -29,6 +29,7 @@ CALLS = {
     "map drop MAP": "grid.drop_map(MAP)",
     "map erase MAP VALUE": "grid.map(MAP).erase(VALUE)",
     "map export MAP": "grid.map(MAP).query()",
+    "map features MAP --from FILE": "grid.map(MAP).get_features(FRAME)",
     "map forget MAP": "grid.map(MAP).forget_idle(IDLE)",
     "map get MAP KEY": "grid.map(MAP).get(KEY)",
     "map load MAP": "grid.map(MAP).put_all(FRAME)",

@@ -5,13 +5,14 @@ from base64 import b64encode
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from datetime import datetime, timedelta
 from numbers import Integral
+from os import PathLike
 from typing import Any
 from uuid import UUID
 
 import pandas as pd
 import pyarrow as pa
 
-from . import _jobs, _loads, _native, _processors, _progress
+from . import _jobs, _loads, _native, _processors, _progress, _retrieval
 from ._columns import to_table, with_parsed_times
 from ._explanation import RowExplanation, of_row
 from ._frames import Frame, listed, wrap
@@ -303,10 +304,36 @@ class AsyncMap:
         arguments = (key, None), dict(row), timezone or self._timezone, time_unit
         return await self._send_row(native, lambda: self._session.run(native.predict(*arguments)))
 
-    async def get_features(self, value: Entity, *, entity: str | None = None, at: datetime | str | None = None) -> Row:
+    async def get_features(
+        self,
+        value: Any,
+        *,
+        entity: str | None = None,
+        at: datetime | str | int | None = None,
+        features: Iterable[str] | None = None,
+        entity_column: str | None = None,
+        time_column: str | None = None,
+        prefix: str = "",
+        history: bool = False,
+        timezone: Zone = None,
+        time_unit: TimeUnit = None,
+        to: str | PathLike[str] | None = None,
+    ) -> Any:
         """See `Map.get_features`."""
+        zone = timezone or self._timezone
+        if _retrieval.is_frame(value):
+            if at is not None:
+                raise InvalidError("`at` is only for one entity", "give the frame a column of times")
+            names = _retrieval.feature_names(features)
+            options = entity, names, entity_column, time_column, prefix, history, zone, time_unit
+            retrieval = _retrieval.Retrieval(self._session, await self._open(), *options)
+            return await (retrieval.to_frame(value) if to is None else retrieval.to_parquet(value, to))
+
         text = _entity(value)
-        at_ms = None if at is None else instant_ms("at", at, self._timezone)
+        if features is not None or entity_column or time_column or prefix or history or time_unit or to:
+            hint = "give a frame with a column of entities and one of times"
+            raise InvalidError("one entity takes only `entity`, `at` and `timezone`", hint)
+        at_ms = at if at is None or isinstance(at, int | Integral) else instant_ms("at", at, zone)
         return await self._session.run((await self._open()).get_features(text, entity, at_ms))
 
     async def forget(self, value: Entity, *, entity: str | None = None) -> bool:

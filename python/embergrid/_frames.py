@@ -47,6 +47,10 @@ class Frame(ABC):
         """Converts a table with one row per row of this frame to this frame's type."""
 
     @abstractmethod
+    def with_columns(self, table: pa.Table) -> Any:
+        """This frame with the columns of a table that has one row per row of it."""
+
+    @abstractmethod
     def take(self, positions: list[int]) -> Any: ...
 
     @abstractmethod
@@ -69,6 +73,9 @@ class PandasFrame(Frame):
         if not table.num_columns:
             return pd.DataFrame(index=self.frame.index)
         return to_pandas(table).set_axis(self.frame.index)
+
+    def with_columns(self, table: pa.Table) -> Any:
+        return pd.concat([self.frame, self.like(table)], axis=1)
 
     def take(self, positions: list[int]) -> Any:
         return self.frame.iloc[positions]
@@ -117,6 +124,9 @@ class ArrowFrame(Frame):
 
     def like(self, table: pa.Table) -> Any:
         return table if table.num_columns else self.table.select([])
+
+    def with_columns(self, table: pa.Table) -> Any:
+        return self.like(pa.table(self.table.columns + table.columns, names=self.names + table.column_names))
 
     def take(self, positions: list[int]) -> Any:
         return self.table.take(positions)

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Mapping
 from datetime import datetime, timedelta
+from os import PathLike
 from typing import Any
 
 import pandas as pd
@@ -15,7 +16,7 @@ from ._processors import FullKey
 from ._results import EventKind, Invoked, Job, Put, Removed, Rows, Stored, StoredRow, Updated
 from ._session import complete
 from ._subscription import Subscription
-from ._values import Key, Row, Seconds, TimeUnit, Zone
+from ._values import Key, Seconds, TimeUnit, Zone
 
 
 class Map:
@@ -387,20 +388,69 @@ class Map:
         """Returns the row with the rolling features and scores that it would get. Nothing is stored or counted."""
         return complete(self._rows.predict(key, row, timezone=timezone, time_unit=time_unit))
 
-    def get_features(self, value: Entity, *, entity: str | None = None, at: datetime | str | None = None) -> Row:
-        """Reads the features of one entity, such as a card, for windows that end now or at the time `at`.
+    def get_features(
+        self,
+        value: Any,
+        *,
+        entity: str | None = None,
+        at: datetime | str | int | None = None,
+        features: Iterable[str] | None = None,
+        entity_column: str | None = None,
+        time_column: str | None = None,
+        prefix: str = "",
+        history: bool = False,
+        timezone: Zone = None,
+        time_unit: TimeUnit = None,
+        to: str | PathLike[str] | None = None,
+    ) -> Any:
+        """Reads the features of one entity, or adds to each row of a frame those that its entity had at its time.
 
-        The features are null if that time is more than `lateness` before the entity's newest event or label.
+        For one entity, such as a card, the result is a dict of the values that its next event would get.
+
+        For a frame of pandas, polars or Arrow, this is point-in-time retrieval. The result is the frame with a column
+        for each feature, and its rows in their order. A row sees the events and labels that the grid knew strictly
+        before its time. A null entity or time gives nulls. So does a window that reaches back to expired rows, with a
+        warning. Each call scans the map, so ask for all rows at once.
 
         Args:
-            entity: Selects the context windows with this `entity`. Default: the entity of `rolling`.
+            value: One entity, or a frame with a column of entities and one of times.
+            entity: The `entity` of the windows, such as `"merchant"`. Default: the entity of `rolling`.
+            at: For one entity, the time at which the windows end; an integer is epoch milliseconds. It must be later
+                than the entity's newest event. For other times, give a frame.
+            features: The features to add. Default: all of the entity.
+            entity_column: The frame's column of entities. Default: the name of the entity.
+            time_column: The frame's column of times. Default: the name of the map's event time.
+            prefix: Goes before the name of each added column.
+            history: Treats each event and label as known at its stated time, and not when it arrived.
+            timezone: The zone of times that have none.
+            time_unit: The unit of times that are numbers.
+            to: Writes the result to this Parquet file, part by part, and returns the number of rows. The frame may
+                then be an Arrow stream that does not fit into memory.
+
+        Raises:
+            InvalidError: The frame has a column with the name of a feature. Or its times precede the arrival of old
+                rows that were written without `history=True`.
 
         Example::
 
             payments.get_features("c-17")["count_1h"]
             payments.get_features("m-4", entity="merchant")["merchant_frauds"]
+            training = payments.get_features(frame[["card", "time", "has_churned"]])
         """
-        return complete(self._rows.get_features(value, entity=entity, at=at))
+        call = self._rows.get_features(
+            value,
+            entity=entity,
+            at=at,
+            features=features,
+            entity_column=entity_column,
+            time_column=time_column,
+            prefix=prefix,
+            history=history,
+            timezone=timezone,
+            time_unit=time_unit,
+            to=to,
+        )
+        return complete(call)
 
     def forget(self, value: Entity, *, entity: str | None = None) -> bool:
         """Drops an entity's window state, and returns whether it had any. Its rows are kept. See `get_features`.

@@ -14,6 +14,15 @@ type Invoked = tuple[str, bool, _Put]
 type ByKey = list[tuple[Any, tuple[str, str] | None]]
 type InputColumn = tuple[str, bytes, bytes, bytes] | tuple[list[Any], Zone, str | None]
 
+#: The number of rows, and then the entities and the times, each with the name of its column.
+type PairColumns = tuple[int, tuple[str, InputColumn], tuple[str, InputColumn]]
+
+class Retrieved(TypedDict):
+    columns: list[OutputColumn]
+    entity: str
+    time_column: str
+    warning: str | None
+
 class OutputColumn(TypedDict):
     name: str
     kind: str
@@ -199,6 +208,9 @@ class Map:
     def invoke_where(self, condition: Sql | None, processor: str, argument: str, decide_again: bool) -> Call[str]: ...
     def predict(self, key: _Key, row: dict[str, Any], timezone: Any, time_unit: TimeUnit) -> Call[StoredRow]: ...
     def get_features(self, value: str, entity: str | None, at_ms: int | None) -> Call[Row]: ...
+    def retrieve_features(
+        self, frame: PairColumns | None, entity: str | None, features: list[str], history: bool, time_unit: TimeUnit
+    ) -> Call[Retrieved]: ...
     def forget(self, value: str, entity: str | None) -> Call[bool]: ...
     def forget_idle(self, idle: timedelta) -> Call[int]: ...
     def size(self) -> Call[int]: ...

@@ -18,6 +18,7 @@ mod map;
 mod parameters;
 mod processor;
 mod progress;
+mod retrieval;
 mod runtime;
 mod scores;
 mod sql;

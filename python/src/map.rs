@@ -9,8 +9,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use embergrid_base::row::{Builder, label::time_columns, with_affinity};
 use embergrid_client::{
-    Condition, Description, Error, Invocation, Key, Kind, Put, PutOptions, Result, Row, RowRef, RowVersion,
-    Scalar, Score, Subscribe, TimeUnit, Timestamp, UpdateJobOptions, resource::Json,
+    Condition, Description, Error, Invocation, Key, Kind, Put, PutOptions, Result, RetrieveOptions, Row,
+    RowRef, RowVersion, Scalar, Score, Subscribe, TimeUnit, Timestamp, UpdateJobOptions, resource::Json,
 };
 use pyo3::{
     IntoPyObjectExt,
@@ -28,6 +28,7 @@ use crate::{
     parameters::Sql,
     processor::{by_key, invoked, job_json},
     progress::Progress,
+    retrieval::{PairColumns, retrieve},
     runtime::{Call, ForkSafe},
     subscription::Subscription,
     value::{self, PyKey, PyRow, PyTimeUnit, Value},
@@ -163,6 +164,20 @@ impl Map {
                 None => map.get_features_at(value, at).await?,
             }))
         })
+    }
+
+    /// Computes the features that the entities of a frame had at its times.
+    fn retrieve_features(
+        &self,
+        frame: Option<PairColumns>,
+        entity: Option<String>,
+        features: Vec<String>,
+        history: bool,
+        time_unit: PyTimeUnit,
+    ) -> Call {
+        let map = self.map.clone();
+        let options = RetrieveOptions { entity, features, history };
+        Call::new(async move { retrieve(&map, frame, &options, time_unit.0).await })
     }
 
     /// Drops what rolling features keep of an entity. The arguments are as for `get_features`.

@@ -76,8 +76,8 @@ def test_live_writes_see_other_cards_and_their_labels(grid, name):
     assert "__backfill" not in export(payments)
     assert payments.execute(1, "SET is_chargeback = true", affinity=1)["is_chargeback_at"] >= NOW
 
-    expected = {"sales": 3, "revenue": 30.0, "buyers": 2, "frauds": 1}
-    assert payments.get_features("a", entity="shop", at=NOW - MINUTE) == expected
+    expected = {"sales": 3, "revenue": 30.0, "buyers": 2, "frauds": 2}
+    assert payments.get_features("a", entity="shop") == expected
     assert (payments.forget("a", entity="shop"), payments.forget("a", entity="shop")) == (True, False)
     assert payments.get_features("a", entity="shop")["sales"] == 0
     with pytest.raises(embergrid.Error, match="terminal"):
@@ -316,7 +316,8 @@ def test_history_is_corrected_before_its_replay_and_rebuilt(grid, name):
     assert list(export(payments)["sales"]) == [0, 1, 2]
 
     def sales():
-        return [payments.get_features(shop, entity="shop", at=START + 3 * DAY)["sales"] for shop in ["a", "typo"]]
+        row = {"card": 9, "time": START + 3 * DAY, "amount": 10.0}
+        return [payments.predict(9, {**row, "shop": shop})["sales"] for shop in ["a", "typo"]]
 
     assert sales() == [2, 1]
     payments.rebuild("typo", entity="shop")

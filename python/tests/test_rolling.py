@@ -62,9 +62,10 @@ def test_every_client_reads_features_and_tries_a_row(logins, grid, address, name
     assert logins.get_features("ada") == {"n": 13}
     assert requests.get(f"{url}/features/ada").json()["features"] == {"n": 13}
     assert command("features", name, "ada")["features"] == {"n": 13}
-    before = NOW - pd.Timedelta(seconds=1)
-    assert logins.get_features("ada", at=before) == {"n": 0}
-    assert requests.get(f"{url}/features/ada", params={"at": before.isoformat()}).json()["features"] == {"n": 0}
+    after = NOW + pd.Timedelta(seconds=1)
+    assert logins.get_features("ada", at=after) == {"n": 13}
+    assert requests.get(f"{url}/features/ada", params={"at": after.isoformat()}).json()["features"] == {"n": 13}
+    assert requests.get(f"{url}/features/ada", params={"at": NOW.isoformat()}).status_code == 400
     assert logins.get(22, affinity="ada")["n"] == 12
     with pytest.raises(embergrid.InvalidError, match="lacks its affinity"):
         logins.get(22)

@@ -105,7 +105,7 @@ def test_a_sequence_with_nan_passes_every_interface(grid, address, name, tmp_pat
     pumps.put_all(readings(2).with_columns(pump=pl.lit("a"), temp=pl.lit(None, pl.Float64), rpm=7.0))
     as_json = requests.get(f"http://{address}/v1/maps/{name}/rows/1?affinity=a").json()["row"]["window"]
     assert as_json == ["NaN", 7]
-    at = readings(2)["time"][1].isoformat()
+    at = (readings(2)["time"][1] + timedelta(seconds=1)).isoformat()
     assert command("map", "features", name, "a", "--at", at) == 'window = ["NaN",7.0]\n'
     assert grid.sql(f'SELECT "window"[1] IS NULL AS n FROM {name} WHERE id = 1').to_list() == [{"n": True}]
     for given in [as_json, [np.nan, 7], [None, 7], np.array([np.nan, 7], np.float32)]:

@@ -15,6 +15,7 @@
 //! - Write conditionally, or retry a write safely: [`Map::set_with`], [`Map::remove_if`],
 //!   [`Map::with_idempotency_key`].
 //! - Read: [`Map::get`], [`Map::query`], [`Map::get_features`].
+//! - Get the features of past times, for training: [`Map::retrieve_features`].
 //! - Run a SQL query: [`Client::sql`].
 //! - Pass values to a condition or an update: [`Sql`].
 //! - Change some columns: [`Map::update_all`], [`Map::execute_on_key`].
@@ -76,6 +77,7 @@ mod read;
 mod remove_where;
 mod requirements;
 mod resources;
+mod retrieval;
 mod rolling;
 mod row;
 mod score;
@@ -117,6 +119,7 @@ pub use processor::{Invocation, Invoked, UpdateJobOptions};
 pub use put_options::{Condition, PutOptions};
 pub use read::Rows;
 pub use remove_where::Removal;
+pub use retrieval::RetrieveOptions;
 pub use row::{Lineage, Row};
 pub use score::{Binding, Cause, Score, Unscored};
 pub use shorthands::Deployment;
@@ -124,6 +127,7 @@ pub use sql::{SqlBatch, SqlRows};
 pub use statement::Statement;
 pub use subscription::{Event, EventKind, Subscribe, Subscription};
 pub use tls::Tls;
+pub use wire::{Pairs, Retrieved};
 pub use write::{Put, Removed};
 
 /// Compiles the example in the README.

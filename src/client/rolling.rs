@@ -43,8 +43,11 @@ impl Map {
     }
 
     /// Like [`get_features`](Self::get_features), for windows that end at the time `at`, or now if it is
-    /// `None`. All features are null if `at` is more than the map's `lateness` before the entity's newest
-    /// event.
+    /// `None`.
+    ///
+    /// # Errors
+    /// `invalid` if the live windows cannot tell the features at `at`, as when the entity has an event from
+    /// then on. [`retrieve_features`](Self::retrieve_features) computes them for any time.
     pub async fn get_features_at(&self, entity: impl ToString, at: Option<Timestamp>) -> Result<Row> {
         self.read_features(None, entity.to_string(), at).await
     }

@@ -7,14 +7,13 @@
 //! No column of a schema begins with `__`. The column `__version` marks a file as an export: when it is
 //! loaded, `""` is an empty string and not null, and the columns that only the grid writes are skipped.
 
-use std::{iter, sync::Arc};
+use std::sync::Arc;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use embergrid_base::row::{Column, Kind, RowRef, Scalar, Schema};
 use embergrid_types::{Error, Key, KeyKind, Result, RowVersion};
-use serde::Serialize;
 
-use super::{Cell, Format, csv_line, parquet};
+use super::{Encoder, Format};
 
 pub(super) const AFFINITY: &str = "__affinity";
 /// The column of a row's version, which marks a file as an export.
@@ -40,16 +39,9 @@ pub struct ExportedMap {
 
 /// Encodes the rows of one map as a file. The caller writes the returned bytes in order.
 pub struct Exporter {
-    names: Vec<String>,
     schema: Arc<Schema>,
     bindings: Vec<String>,
     encoder: Encoder,
-}
-
-enum Encoder {
-    Csv,
-    Jsonl,
-    Parquet(Box<parquet::Writer>),
 }
 
 impl Exporter {
@@ -63,21 +55,12 @@ impl Exporter {
         columns.push((VERSION, Kind::I64));
         columns.extend(models.iter().map(|name| (name.as_str(), Kind::Str)));
 
-        let encoder = match format {
-            Format::Csv => Encoder::Csv,
-            Format::Jsonl => Encoder::Jsonl,
-            Format::Parquet => Encoder::Parquet(Box::new(parquet::Writer::new(&columns)?)),
-        };
-        let names = columns.iter().map(|(name, _)| (*name).to_owned()).collect();
-        Ok(Exporter { names, schema, bindings, encoder })
+        Ok(Exporter { encoder: Encoder::new(&columns, format)?, schema, bindings })
     }
 
     /// The bytes before the first row: the header line of CSV.
     pub fn header(&self) -> Vec<u8> {
-        match self.encoder {
-            Encoder::Csv => line(csv_line(self.names.iter().map(|name| Cell::bare(name)), b',')),
-            Encoder::Jsonl | Encoder::Parquet(_) => Vec::new(),
-        }
+        self.encoder.header()
     }
 
     /// Adds a row. Returns its line, in which floats are the shortest decimals that read back as the same
@@ -100,48 +83,17 @@ impl Exporter {
         values.push(Scalar::I64(version.0.cast_signed()));
         values.extend(models.iter().map(|model| model.as_deref().map_or(Scalar::Null, Scalar::Str)));
 
-        let texts = iter::once_with(|| json(&key.payload())).chain(values.iter().map(json));
-        match &mut self.encoder {
-            Encoder::Csv => {
-                let texts = texts.map(|text| text.map(cell_text)).collect::<Result<Vec<_>>>()?;
-                let cells = texts.iter().map(|text| {
-                    text.as_ref().map_or(Cell::default(), |text| Cell { text, is_quoted: text.is_empty() })
-                });
-                Ok(line(csv_line(cells, b',')))
-            }
-            Encoder::Jsonl => {
-                let members =
-                    self.names.iter().zip(texts).map(|(name, text)| Ok(format!("{}:{}", json(name)?, text?)));
-                Ok(line(format!("{{{}}}", members.collect::<Result<Vec<_>>>()?.join(","))))
-            }
-            Encoder::Parquet(writer) => writer.push(key.payload(), &values).map(|()| writer.take_encoded()),
-        }
+        self.encoder.push_keyed(key.payload(), &values)
     }
 
     /// The bytes that end the file.
     pub fn finish(self) -> Result<Vec<u8>> {
-        match self.encoder {
-            Encoder::Csv | Encoder::Jsonl => Ok(Vec::new()),
-            Encoder::Parquet(writer) => writer.finish(&[]),
-        }
+        self.encoder.finish()
     }
-}
-
-fn line(text: String) -> Vec<u8> {
-    (text + "\n").into_bytes()
 }
 
 fn exported(schema: &Schema) -> impl Iterator<Item = &Column> {
     schema.columns().iter().filter(|column| !column.is_internal())
-}
-
-fn json(value: &impl Serialize) -> Result<String> {
-    serde_json::to_string(value).map_err(|error| Error::internal(format!("failed to write JSON: {error}")))
-}
-
-/// Converts a JSON text to a CSV cell: a string loses its quotes and escapes, and null is `None`.
-fn cell_text(json: String) -> Option<String> {
-    if json.starts_with('"') { serde_json::from_str(&json).ok() } else { (json != "null").then_some(json) }
 }
 
 /// Whether this column of an export or a query is row metadata rather than a column of the map.

@@ -3,14 +3,17 @@
 //! - [`read`] and [`read_path`] yield the rows of a file for a map, and [`read_patches`] its updates.
 //! - [`Exporter`] writes the rows of a map as a file that those functions can read back.
 //! - [`FeatureFile`] reads rows without keys, such as a model's training data.
+//! - [`FrameFile`] reads rows without a schema, and [`Encoder`] writes them.
 //! - [`EventSorter`] puts the rows of a file into the order of their events.
 //! - [`Records`] and [`parquet`] read the formats themselves, without a schema.
 
 mod bounded;
 mod csv;
 mod dialect;
+mod encoder;
 mod export;
 mod features;
+mod frame;
 mod header;
 mod jsonl;
 pub mod logical;
@@ -32,8 +35,10 @@ use embergrid_base::{
     row::{Builder, Schema, Writer},
 };
 use embergrid_types::{Error, Key, KeyKind, Result};
+pub use encoder::Encoder;
 pub use export::{ExportedMap, Exporter, VERSION};
 pub use features::FeatureFile;
+pub use frame::FrameFile;
 pub use patches::{read_patches, read_patches_path};
 pub use records::{Cell, Record, RecordParser, Records, csv_line};
 pub use sort::{EventSorter, OrderCheck};

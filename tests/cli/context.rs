@@ -468,21 +468,20 @@ fn forgetting_a_merchant_drops_only_its_window_states() {
     let rows = format!("{ROWS}4,c,2024-01-10T00:00:00Z,5,,\n");
     grid.send("load", &rows, &["--history", "--label-delay", "7d"]).json();
     let features = |arguments: &[&str]| {
-        let read =
-            grid.node.run(&[&["map", "features", "payments", "--at", "2024-01-12"], arguments].concat());
-        read.json()["features"].clone()
+        grid.node.run(&[&["map", "features", "payments", "--at", "2024-01-12"], arguments].concat())
     };
     let merchant = |id: &str| features(&[id, "--entity", "merchant"]);
     let forget = |entity: &str| grid.node.run(&["map", "forget", "payments", "4", "--entity", entity]);
     let before = grid.rows();
 
     assert_rejected(&forget("shop"), "`merchant`");
-    assert_eq!(merchant("4"), json!({ "sales": 3, "frauds": 1 }));
+    assert_eq!(merchant("4").json()["features"], json!({ "sales": 3, "frauds": 1 }));
     assert_eq!(forget("merchant").json()["forgotten"], 1);
     assert_eq!(forget("merchant").json()["forgotten"], 0);
-    assert_eq!(merchant("4"), json!({ "sales": 0, "frauds": 0 }));
-    assert_eq!(merchant("5"), json!({ "sales": 1, "frauds": 0 }));
-    assert_eq!(features(&["a"])["n"], 2);
+    assert_rejected(&merchant("4"), "nothing of the entity");
+    let other = grid.node.run(&["map", "forget", "payments", "5", "--entity", "merchant"]);
+    assert_eq!(other.json()["forgotten"], 1);
+    assert_eq!(features(&["a"]).json()["features"]["n"], 2);
     assert_eq!(grid.rows(), before);
 }
 

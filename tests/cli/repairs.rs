@@ -48,15 +48,14 @@ fn a_label_is_corrected_only_by_naming_its_previous_value() {
 #[test]
 fn a_rebuild_brings_forgotten_windows_back() {
     let node = with_a_payment();
-    let features =
-        || node.run(&["map", "features", "payments", "ann", "--at", "2025-03-01T13:00:00Z"]).json();
-    let before: Value = features();
+    let features = || node.run(&["map", "features", "payments", "ann", "--at", "2025-03-01T13:00:00Z"]);
+    let before: Value = features().json();
 
     node.run(&["map", "forget", "payments", "ann"]).json();
-    assert_ne!(features(), before);
+    assert_eq!(features().rejection(1)["class"], "invalid");
 
     assert_eq!(node.run(&["job", "rebuild", "payments"]).json()["state"], "done");
-    assert_eq!(features(), before);
+    assert_eq!(features().json(), before);
 }
 
 /// `tests/cluster` has the clusters in which these two have something to repair.

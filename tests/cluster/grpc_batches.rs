@@ -151,7 +151,7 @@ async fn events_are_written_by_their_time_and_features_are_read() {
         read.await.unwrap().into_inner().results.iter().map(|result| cell(&result.row, "n")).collect();
     assert_eq!(counts, Vec::from_iter((0..40).map(|id| Some(Kind::Int(id / 4)))));
 
-    for (at_ms, count) in [(None, 10), (Some(now - 90), 3)] {
+    for (at_ms, count) in [(None, 10), (Some(now - 60), 10)] {
         let request =
             v1::GetFeaturesRequest { map: "payments".into(), entity: "1".into(), entity_name: None, at_ms };
         let features = grid.get_features(request).await.unwrap().into_inner().features.unwrap();

@@ -61,7 +61,7 @@ async fn features_are_read_and_rows_are_tried_without_counting() {
     assert_eq!(number(&map.predict(1_000, &payment(7, now)).await.unwrap(), "n"), Some(5));
     assert_eq!(number(&map.get_features(7).await.unwrap(), "n"), Some(5));
     assert_eq!(number(&map.get_features(999).await.unwrap(), "n"), Some(0));
-    assert_eq!(number(&map.get_features_at(7, Some(Timestamp(now.0 - 1))).await.unwrap(), "n"), Some(0));
+    assert_eq!(number(&map.get_features_at(7, Some(Timestamp(now.0 + 1))).await.unwrap(), "n"), Some(5));
     assert!(!map.contains_key((7, 1_000)).await.unwrap());
     assert_eq!(number(&map.execute_on_key((7, 27), "SET amount = 2").await.unwrap(), "n"), Some(1));
     assert_eq!(map.query("id = 27", None).await.unwrap().all().await.unwrap().len(), 1);
@@ -70,6 +70,7 @@ async fn features_are_read_and_rows_are_tried_without_counting() {
         (map.get_raw(27).await.map(drop), "lacks its affinity"),
         (map.remove(27).await.map(drop), "lacks its affinity"),
         (map.get_features("7.0").await.map(drop), "`7.0` is not a valid value of `card`, which is i64"),
+        (map.get_features_at(7, Some(now)).await.map(drop), "the entity has an event at"),
         (map.get_raw(("07", 27)).await.map(drop), "not a valid value of `card`"),
         (map.remove(("+7", 27)).await.map(drop), "not a valid value of `card`"),
         (map.forget("card-7").await.map(drop), "not a valid value of `card`"),

@@ -15,6 +15,7 @@ mod lost_log;
 mod memory;
 mod restart;
 mod restore;
+mod retrieval;
 mod slow_reader;
 mod stale;
 mod stalled_body;

@@ -47,6 +47,8 @@ pub enum QueryKind {
     Rows,
     /// The number of such rows.
     Count,
+    /// The features of entities at given times.
+    Features,
 }
 
 impl fmt::Display for QueryKind {
@@ -55,6 +57,7 @@ impl fmt::Display for QueryKind {
             QueryKind::Select => "select",
             QueryKind::Rows => "rows",
             QueryKind::Count => "count",
+            QueryKind::Features => "features",
         })
     }
 }

@@ -10,6 +10,15 @@ use embergrid_types::{Error, Result, TimeUnit, Timestamp, WrongUnit, local_time}
 
 use super::{Column, Kind, ListKind, ListRef, Scalar, is_integer, rounding, rounds_integer};
 
+/// Reads a value as a nullable timestamp column of this name would. `unit` is that of a number.
+///
+/// # Errors
+/// `invalid` if such a column would reject the value.
+pub fn to_timestamp(name: &str, value: Scalar<'_>, unit: Option<TimeUnit>) -> Result<Option<Timestamp>> {
+    let column = Column::new(name, Kind::Timestamp).nullable();
+    Ok(fit(&column, value, unit)?.as_i64().map(Timestamp))
+}
+
 /// The value as the column stores it, or a rejection that names column, value and bounds. `unit` is that of
 /// epoch numbers.
 pub(super) fn fit<'a>(column: &Column, value: Scalar<'a>, unit: Option<TimeUnit>) -> Result<Scalar<'a>> {

@@ -55,6 +55,7 @@ pub use builder::Builder;
 pub use bulk::{EmptyKeys, require_inputs};
 pub use cells::Cells;
 pub use column::Column;
+pub use convert::to_timestamp;
 pub use de::{from_row, from_values};
 pub use editor::{Editor, keep_missing, with_known, with_scores};
 pub use entity::{check_entity, entity_key, format_entity, parse_entity};

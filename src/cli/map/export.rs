@@ -4,7 +4,7 @@
 
 use std::{
     io::{self, BufWriter, IsTerminal, Write},
-    path::PathBuf,
+    path::{Path, PathBuf},
 };
 
 use clap::Args;
@@ -88,23 +88,39 @@ impl Export {
         let failed = |error| unwritable(&self.file, &error);
         let output = OutputFile::create(&self.file).map_err(failed)?;
         let writing = write(rows, exporter, output.file(), output.file().is_terminal());
-        let written = match output {
-            OutputFile::Stream(_) => writing.await?,
-            // A signal would leave the temporary file behind.
-            OutputFile::Staged { .. } => {
-                let mut interrupt = Interrupt::listen()?;
-                tokio::select! {
-                    written = writing => written?,
-                    () = interrupt.wait() => {
-                        let message = format!("interrupted: {} is unchanged", self.file.display());
-                        return Err(Error::unavailable(message).into());
-                    }
-                }
-            }
-        };
+        let written = interruptible(&output, &self.file, writing).await?;
         output.commit().map_err(failed)?;
         Ok(written)
     }
+}
+
+/// Awaits the `writing` of an output file. A signal ends it with an error, because it would otherwise leave the
+/// temporary file behind.
+pub(super) async fn interruptible<T>(
+    output: &OutputFile,
+    path: &Path,
+    writing: impl Future<Output = Result<T>>,
+) -> Result<T> {
+    if matches!(output, OutputFile::Stream(_)) {
+        return writing.await;
+    }
+
+    let mut interrupt = Interrupt::listen()?;
+    tokio::select! {
+        written = writing => written,
+        () = interrupt.wait() => {
+            Err(Error::unavailable(format!("interrupted: {} is unchanged", path.display())).into())
+        }
+    }
+}
+
+/// Writes an encoded line or row group. Values are untrusted, so control characters are escaped on a terminal.
+pub(super) fn emit(out: &mut impl Write, bytes: &[u8], is_terminal: bool) -> io::Result<()> {
+    if !is_terminal || bytes.is_empty() {
+        return out.write_all(bytes);
+    }
+    let line = String::from_utf8_lossy(bytes.strip_suffix(b"\n").unwrap_or(bytes));
+    writeln!(out, "{}", visible(&line))
 }
 
 /// The counts of an export.
@@ -170,14 +186,7 @@ async fn write(
     is_terminal: bool,
 ) -> Result<Summary> {
     let mut out = BufWriter::new(out);
-    // Values are untrusted: escape control characters on a terminal.
-    let mut emit = |bytes: Vec<u8>| {
-        if !is_terminal || bytes.is_empty() {
-            return out.write_all(&bytes);
-        }
-        let line = String::from_utf8_lossy(bytes.strip_suffix(b"\n").unwrap_or(&bytes));
-        writeln!(out, "{}", visible(&line))
-    };
+    let mut emit = |bytes: Vec<u8>| emit(&mut out, &bytes, is_terminal);
 
     emit(exporter.header())?;
     let mut written = Summary::default();

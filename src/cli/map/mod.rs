@@ -23,6 +23,7 @@ mod load;
 mod put;
 mod query;
 mod remove;
+mod retrieval;
 mod send;
 mod size;
 mod update;

@@ -9,6 +9,7 @@ mod limits;
 mod op;
 mod parameters;
 mod raw;
+mod retrieval;
 mod schema;
 mod traceparent;
 mod varint;
@@ -45,6 +46,7 @@ pub use limits::{MAX_EXECUTE_BYTES, MAX_FRAME_BYTES, MAX_OUTSTANDING, MAX_STATEM
 pub use op::OpRef;
 pub use parameters::{decode_parameters, encode_parameters};
 pub use raw::RawCodec;
+pub use retrieval::{Pairs, RetrievalPart, Retrieved};
 pub(crate) use schema::{column, key_kind};
 pub use schema::{present_schema, schema_chain};
 pub use traceparent::TraceParent;

@@ -30,5 +30,8 @@ mod verify;
 pub use self::{
     host::{Host, HostFuture, WantedRow},
     pass::Pass,
-    replay::events::{EventPage, EventQuery},
+    replay::{
+        events::{EventPage, EventQuery},
+        retrieval::{Retrieval, RetrievalPage, RetrievalQuery, RetrievalRequest, RetrievalScan, RetrievedBatch},
+    },
 };

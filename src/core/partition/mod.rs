@@ -124,7 +124,7 @@ pub use scores::{
 pub use timeline::Timeline;
 pub use timing::Timing;
 pub use upkeep::eviction::{Evicted, Eviction};
-pub(crate) use view::latest::LatestPlan;
+pub(crate) use view::{entities::no_features, latest::LatestPlan};
 pub use view::{
     Cutover, MapView, View,
     candidate::CandidateView,

@@ -62,6 +62,9 @@ pub struct Coverage {
     /// The index of each series that lacks the events of expired rows, with its *horizon*: the latest time of
     /// those events. A feature is missing while its window reaches back to that.
     pub horizons: Vec<(usize, Timestamp)>,
+    /// The column of each feature that has a horizon of its own: in a replay, the end of the time in which events
+    /// had none of the scores or decisions that it reads.
+    pub feature_horizons: Vec<(usize, Timestamp)>,
 }
 
 impl NamedWindows {
@@ -120,6 +123,10 @@ impl NamedWindows {
         let mut features = plan.features(state, coverage.ready, time, None);
         for &(series, horizon) in &coverage.horizons {
             features.remove(plan.incomplete_columns(series..series + 1, time, horizon));
+        }
+        for &(feature, horizon) in &coverage.feature_horizons {
+            let incomplete = plan.incomplete_columns(0..plan.layout.series(), time, horizon);
+            features.remove(incomplete.filter(|column| *column == feature));
         }
         Some(features)
     }
@@ -189,6 +196,7 @@ impl<'a> MapShape<'a> {
             let coverage = Coverage {
                 ready: plan.series_upto(self.enrichment.ready),
                 horizons: plan.series_horizons(&self.enrichment.horizons),
+                feature_horizons: Vec::new(),
             };
             found.push(NamedWindows {
                 id: self.id.section(number),

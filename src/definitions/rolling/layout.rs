@@ -99,6 +99,11 @@ impl Layout {
         self.reach_ms().saturating_add(MAX_AHEAD_MS)
     }
 
+    /// The longest time by which an event may precede its entity's newest one, in milliseconds.
+    pub fn lateness_ms(&self) -> i64 {
+        self.lateness_ms
+    }
+
     /// The longest window plus the lateness, in milliseconds; 0 without features.
     pub fn reach_ms(&self) -> i64 {
         self.series.iter().map(|series| series.reach_ms(self.lateness_ms)).max().unwrap_or(0)

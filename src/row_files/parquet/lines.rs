@@ -1,7 +1,7 @@
 //! Turns the rows of a Parquet file into the keys and packed rows of a map. The file's columns are matched
 //! against the map's schema by the same [`Plan`] as the header of a CSV file.
 
-use std::{fmt::Display, fs::File, ops::Range, sync::Arc};
+use std::{fmt::Display, fs::File, ops::Range};
 
 use embergrid_base::{
     load::Fault,
@@ -12,8 +12,8 @@ use embergrid_base::{
 };
 use embergrid_types::{Error, Key, KeyKind, KeyRef, Result};
 
-use super::{Batch, Footer, Reader, Value, reader::LocalFile};
-use crate::{Cells, Line, Parsed, Shape, csv::Plan, export, needs_seek};
+use super::{Batch, Footer, Reader, Value};
+use crate::{Cells, Line, Parsed, Shape, csv::Plan, export};
 
 /// The prefix of the columns in which pandas stores an unnamed index.
 const PANDAS_INDEX: &str = "__index_level_";
@@ -39,8 +39,7 @@ struct Packer {
 
 impl Lines {
     pub(crate) fn new(file: File, shape: &Shape) -> Result<Self> {
-        let size = file.metadata().ok().filter(|file| file.is_file()).ok_or_else(needs_seek)?.len();
-        let footer = Footer::read(Arc::new(LocalFile { file: file.into(), size }))?;
+        let footer = Footer::open(file)?;
 
         // The plan skips a column without a name, so the ignored ones get an empty name.
         let is_ignored = |name: &str| {

@@ -49,9 +49,9 @@ pub trait RandomAccess: Send + Sync {
 }
 
 /// A regular file on disk.
-pub(super) struct LocalFile {
-    pub(super) file: Mutex<File>,
-    pub(super) size: u64,
+struct LocalFile {
+    file: Mutex<File>,
+    size: u64,
 }
 
 impl RandomAccess for LocalFile {
@@ -80,6 +80,12 @@ pub struct Footer {
 }
 
 impl Footer {
+    /// [Reads](Self::read) the metadata of a file on disk. Fails for a pipe.
+    pub(crate) fn open(file: File) -> Result<Self> {
+        let size = file.metadata().ok().filter(|file| file.is_file()).ok_or_else(crate::needs_seek)?.len();
+        Footer::read(Arc::new(LocalFile { file: file.into(), size }))
+    }
+
     /// Reads and checks the metadata. Fails with `invalid` if the file is not Parquet, and passes on the
     /// errors of reading it.
     pub fn read(file: Arc<dyn RandomAccess>) -> Result<Self> {
@@ -163,7 +169,7 @@ impl Footer {
     }
 
     /// Whether a field has timestamps without a time zone.
-    pub(super) fn is_local_time(&self, field: usize) -> bool {
+    pub(crate) fn is_local_time(&self, field: usize) -> bool {
         matches!(self.fields[field].logical, Ok(Logical::Timestamp { is_utc: false, .. }))
     }
 

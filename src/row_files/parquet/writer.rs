@@ -20,7 +20,7 @@ use embergrid_types::{Error, KeyRef, Result};
 /// A row group is encoded once its buffered values have this size.
 const ROW_GROUP_BYTES: usize = 16 << 20;
 
-/// Writes one file, whose first column is a key. All columns are optional. It must be dropped after an error.
+/// Writes one file. All columns are optional. It must be dropped after an error.
 pub struct Writer {
     file: SerializedFileWriter<Vec<u8>>,
     columns: Vec<Buffer>,
@@ -48,7 +48,7 @@ struct Values {
 }
 
 impl Writer {
-    /// Begins a file with columns of these names and types. The first is [the key](Kind::of_key).
+    /// Begins a file with columns of these names and types.
     pub fn new(columns: &[(&str, Kind)]) -> Result<Self> {
         let fields =
             columns.iter().map(|(name, kind)| field(name, *kind, Repetition::OPTIONAL).map(Arc::new));
@@ -62,7 +62,7 @@ impl Writer {
         })
     }
 
-    /// Adds a row: its key, and a value of the right type or null for each other column.
+    /// Adds a row: [its key](Kind::of_key), and a value of the right type or null for each other column.
     pub fn push(&mut self, key: KeyRef<'_>, values: &[Scalar<'_>]) -> Result<()> {
         if values.len() + 1 != self.columns.len() {
             return Err(failed(format_args!(
@@ -86,7 +86,12 @@ impl Writer {
             }
         };
 
-        for (column, value) in self.columns.iter_mut().zip([key].into_iter().chain(values.iter().copied())) {
+        self.push_values([key].into_iter().chain(values.iter().copied()))
+    }
+
+    /// Adds a row that has a value of the right type or null for each column.
+    pub(crate) fn push_values<'a>(&mut self, values: impl Iterator<Item = Scalar<'a>>) -> Result<()> {
+        for (column, value) in self.columns.iter_mut().zip(values) {
             self.buffered_bytes += column.push(value)?;
         }
         if self.buffered_bytes >= ROW_GROUP_BYTES {

@@ -50,6 +50,7 @@ pub(super) fn methods() -> Methods {
         .unary("ExecuteAll", |adapter, request| Box::pin(adapter.execute_all(request)))
         .unary("InvokeAll", |adapter, request| Box::pin(adapter.invoke_all(request)))
         .unary("GetFeatures", |adapter, request| Box::pin(adapter.get_features(request)))
+        .server_streaming("RetrieveFeatures", |adapter, request| Box::pin(adapter.retrieve_features(request)))
         .server_streaming("Query", |adapter, request| Box::pin(adapter.query(request)))
         .server_streaming("Sql", |adapter, request| Box::pin(adapter.sql(request)))
         .unary("Size", |adapter, request| Box::pin(adapter.size(request)))
@@ -130,6 +131,15 @@ impl Adapter {
     async fn get_features(&self, request: Request<v1::GetFeaturesRequest>) -> Reply<v1::GetFeaturesReply> {
         let (caller, request) = accept_read(request)?;
         self.reply(&caller, features(&self.service, &caller, request).await)
+    }
+
+    async fn retrieve_features(
+        &self,
+        request: Request<v1::RetrieveFeaturesRequest>,
+    ) -> Reply<BoxStream<v1::RetrieveFeaturesReply>> {
+        let timeout = query::timeout(request.metadata());
+        let (caller, request) = accept_read(request)?;
+        self.reply(&caller, query::retrieve_features(&self.service, &caller, request, timeout))
     }
 
     async fn query(&self, request: Request<v1::QueryRequest>) -> Reply<BoxStream<v1::QueryReply>> {

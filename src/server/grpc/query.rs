@@ -1,4 +1,4 @@
-//! The gRPC calls `Query` and `Sql`, which stream pages of rows as fast as the client reads them.
+//! The gRPC calls `Query`, `Sql` and `RetrieveFeatures`, which stream rows as fast as the client reads them.
 
 use std::time::Duration;
 
@@ -66,6 +66,16 @@ pub(super) async fn sql(
     let rest = rest.map_ok(|values| v1::SqlReply { values, ..Default::default() });
     let replies = iter([Ok(first_reply(&columns, models, first))]).chain(rest);
     Ok(until_deadline(replies.boxed(), deadline))
+}
+
+/// Starts a retrieval. It ends when its stream is dropped, or at the client's deadline.
+pub(super) fn retrieve_features(
+    service: &Service,
+    caller: &Caller,
+    request: v1::RetrieveFeaturesRequest,
+    timeout: Option<Duration>,
+) -> Result<BoxStream<v1::RetrieveFeaturesReply>> {
+    Ok(until_deadline(service.retrieve_features(caller, request)?, timeout.map(sleep)))
 }
 
 fn until_deadline<T: Send + 'static>(

@@ -23,6 +23,7 @@ mod predict;
 mod processors;
 mod query;
 mod resources;
+mod retrieval;
 mod route;
 mod rows;
 mod sample;

@@ -69,7 +69,7 @@ query! {
     TIME_UNIT "time_unit": TimeUnit;
     /// True stores new rows of a map with context without reads and scores, until a backfill replays them; it
     /// takes the grant `admin` too. False writes them live. Such a map requires one of them if a row is more
-    /// than its lateness old.
+    /// than its lateness old. In a retrieval of features, true treats each event as known at its event time.
     HISTORY "history": bool;
     /// Gives each true label without a time its row's event time plus this delay, such as `7d`, but no later
     /// than now.
@@ -82,7 +82,9 @@ query! {
     SCORE "score": String;
     /// The `entity` of sections of context windows; by default the entity of the rolling features.
     ENTITY "entity": String;
-    /// Where the windows end, as RFC 3339; now by default.
+    /// The names of the features, separated by commas; all of the entity by default.
+    FEATURES "features": String;
+    /// Where the windows end, as RFC 3339; now by default. It must be later than the entity's newest event.
     AT "at": Timestamp as String;
     /// A SQL condition such as `amount > :min`. Without it, every row.
     WHERE "where": String;

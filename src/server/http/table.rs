@@ -24,7 +24,7 @@ use super::{
     encode::Rows,
     events, explain, health, inference, login, models, openapi,
     parameter::*,
-    predict, processors, query, resources,
+    predict, processors, query, resources, retrieval,
     route::{BINARY, Need::*, Route},
     rows, sample, sql,
 };
@@ -145,6 +145,11 @@ fn many_rows() -> Vec<Route> {
             .says("Counts the rows that match a SQL condition, or that a binding has not scored.")
             .query(&[&WHERE, &PARAMETERS, &WITHOUT_SCORE])
             .gives::<query::Count>(200),
+        Route::new("POST features", "/v1/maps/{map}/features", Read, retrieval::retrieve)
+            .says("Returns the features that entities had at given times: point-in-time retrieval.")
+            .query(&[&ENTITY, &FEATURES, &HISTORY, &TIME_UNIT])
+            .takes::<retrieval::EntityTimes>()
+            .gives::<retrieval::RetrievedFeatures>(200),
         Route::new("POST sql", "/v1/sql", Select, sql::run)
             .says("Runs a SQL `SELECT` on one map.")
             .takes::<sql::Sql>()

@@ -3,6 +3,8 @@
 //! Each is a distributed scan. Each partition is read at its primary, page by page, and a `Scanner` turns the
 //! rows into the page there. The next pages are read when the last has been taken.
 //!
+//! A point-in-time [`retrieval`] of features is such a scan too, whose pages are events.
+//!
 //! Two other reads also reach all partitions: a [`sample`] of recent rows, and the [`size`] of a map.
 
 mod control;
@@ -18,6 +20,7 @@ mod page;
 mod pinned;
 mod prepare;
 mod ranking;
+mod retrieval;
 mod running;
 pub(crate) mod sample;
 mod scanner;
@@ -86,6 +89,7 @@ pub(crate) fn serve(grid: &Grid, net: &Net, scans: &Scans) {
     gather::serve::<ReadColumns>(grid, net);
     page::serve::<Selection>(grid, net, scans);
     page::serve::<Count>(grid, net, scans);
+    retrieval::serve(grid, net, scans);
     page::serve::<SelectScanner>(grid, net, scans);
     page::serve::<Candidates>(grid, net, scans);
 }

@@ -33,8 +33,13 @@ impl<T> QueryClient<T> {
             drop(self.pages.reserve().await);
             Ok(())
         };
+        self.while_wanted(query.unless_cancelled(delivered)).await
+    }
+
+    /// Runs `work` until it ends, the client hangs up or loses its access, or the time is over.
+    pub(super) async fn while_wanted(&self, work: impl Future<Output = Result<()>>) -> Result<()> {
         tokio::select! {
-            outcome = within_time_limit(self.limits, query.unless_cancelled(delivered)) => outcome,
+            outcome = within_time_limit(self.limits, work) => outcome,
             () = self.pages.closed() => Ok(()),
             reason = self.caller.clone().ended() => Err(reason),
         }

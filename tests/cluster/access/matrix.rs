@@ -89,6 +89,11 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
             v1::GetFeaturesRequest { map: map(), ..Default::default() }.encode_to_vec(),
             "reader both",
         ),
+        (
+            "Grid/RetrieveFeatures",
+            v1::RetrieveFeaturesRequest { map: map(), ..Default::default() }.encode_to_vec(),
+            "reader both",
+        ),
         ("Grid/Query", v1::QueryRequest { map: map(), ..Default::default() }.encode_to_vec(), "reader both"),
         ("Grid/Sql", sql("SELECT", false), "reader both"),
         ("Grid/Sql", sql("SELECT", true), "reader both"),

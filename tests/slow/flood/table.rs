@@ -23,6 +23,7 @@ const PADDED: &str = "
     post_version get_resources put_resource get_server get_server_live get_server_ready get_all_statistics
     get_model_metadata get_model_config get_model_ready get_model_statistics get_version_metadata
     get_version_config get_version_ready get_version_statistics post_index post_load post_unload Grid/Remove
+    post_features Grid/RetrieveFeatures
     Grid/GetFeatures Grid/Size Grid/Forget Grid/Predict Grid/Explain Grid/ExplainRow Grid/WatchTopology
     get_model_file Admin/Fetch
     Admin/DescribeMap Admin/Restore GRPCInferenceService/ServerLive GRPCInferenceService/ServerReady

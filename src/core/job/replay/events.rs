@@ -24,7 +24,10 @@ use embergrid_definitions::{
 use embergrid_types::{Error, Key, MapId, PartitionId, Result, SchemaId, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::streams::{StreamId, Streams};
+use super::{
+    streams::{ALL_HASHES, StreamId, Streams},
+    unscored::ScoreSurvey,
+};
 use crate::{
     job::{Pass, pace::yield_now},
     partition::{MapView, created, entity_of},
@@ -202,13 +205,18 @@ pub struct EventPage {
     /// For a reader from outside the map: the columns that windows read and some rows lack, each with the
     /// latest event time among those rows.
     lacking_columns: BTreeMap<usize, Timestamp>,
+    /// The same for scores and decisions.
+    scores: ScoreSurvey,
 }
 
 impl EventPage {
-    fn add_lacking_columns(&mut self, view: &MapView, row: RowRef<'_>) {
+    fn add_lacking_columns(&mut self, view: &MapView, record: &Record, row: RowRef<'_>) {
         let Some(plan) = &view.rolling else { return };
-        for &column in view.window_inputs.iter().filter(|column| row.lacks(**column)) {
-            let time = plan.stated_time(row);
+        let time = plan.stated_time(row);
+        self.scores.add_row(view, record, time);
+
+        let written = view.window_inputs.iter().filter(|column| !plan.score_inputs.contains(column));
+        for &column in written.filter(|column| row.lacks(**column)) {
             let latest = self.lacking_columns.entry(column).or_insert(time);
             *latest = time.max(*latest);
         }
@@ -246,6 +254,7 @@ pub(in crate::job) async fn pull(
         for (column, time) in page.lacking_columns {
             streams.add_lacking_column(map, column, time);
         }
+        streams.scores.entry(map).or_default().merge(page.scores);
         part.tally += page.tally;
         if part.rejection.is_none() {
             part.rejection = page.rejection;
@@ -259,6 +268,11 @@ pub(in crate::job) async fn pull(
 }
 
 impl EventQuery {
+    /// A query for all events of [these windows](Wanted::Windows).
+    pub(super) fn of_windows(map: MapId, ids: Vec<MapId>, level: SchemaId, now: Timestamp) -> Self {
+        EventQuery { map, wanted: Wanted::Windows { ids, level }, hashes: ALL_HASHES, now, after: None }
+    }
+
     /// Computes the requested page, given all rows of the partition.
     ///
     /// The rows are visited in scan order, which is the same on every replica. So the query can continue at
@@ -291,7 +305,7 @@ impl EventQuery {
             let key = Key::from_packed(record.key())?;
 
             if is_outside {
-                page.add_lacking_columns(view, row);
+                page.add_lacking_columns(view, &record, row);
             }
 
             // A row on which an expression fails is counted as rejected, and does not fail the page.
@@ -314,7 +328,7 @@ impl EventQuery {
     }
 
     /// The events of one row that the query wants, whatever their hashes.
-    fn wanted_events(
+    pub(super) fn wanted_events(
         &self,
         view: &MapView,
         record: &Record,

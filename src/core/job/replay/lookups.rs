@@ -82,7 +82,16 @@ fn coverage(other: &MapView, windows: &NamedWindows, expired: &Horizons, streams
             horizons.extend(plan.series_reading(column).map(|series| (series, horizon)));
         }
     }
-    Coverage { ready: all_series.end, horizons }
+
+    // A plain count may share its series with a feature over scores, so these horizons are those of features.
+    let mut feature_horizons = Vec::new();
+    if let Some(scores) = streams.scores.get(&other.map.id) {
+        for feature in plan.feedback_columns() {
+            let horizon = plan.inputs_of(feature).filter_map(|input| scores.horizon(input)).max();
+            feature_horizons.extend(horizon.map(|horizon| (feature, horizon)));
+        }
+    }
+    Coverage { ready: all_series.end, horizons, feature_horizons }
 }
 
 /// The lookups by which a row reads a stream. There may be several: a transfer may look up the logins of its

@@ -9,8 +9,10 @@
 //! - [`events`] derives the events from stored rows, also from those on other nodes.
 //! - [`streams`] groups and orders them, within a memory budget.
 //! - [`lookups`] adds the events of other maps, whose windows the rows look up.
+//! - [`unscored`] finds the time from which their windows over scores and decisions are known.
 //! - [`windows`] folds them, and computes the values of the rows.
 //! - [`completion`] selects the values that a row takes, and [`results`] stores them.
+//! - [`retrieval`] replays the events for reads that come from a client, and stores nothing.
 //!
 //! Numbered rules are those of `src/docs/internals/protocol.md`.
 
@@ -18,7 +20,9 @@ mod completion;
 pub(super) mod events;
 pub(super) mod lookups;
 pub(crate) mod results;
+pub(super) mod retrieval;
 pub(super) mod streams;
+mod unscored;
 pub(crate) mod windows;
 
 use std::collections::HashSet;

@@ -26,7 +26,7 @@ use embergrid_types::{Key, MapId, Timestamp};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::events::StreamEvent;
+use super::{events::StreamEvent, unscored::ScoreSurvey};
 
 /// The hashes of all streams.
 pub(in crate::job) const ALL_HASHES: RangeInclusive<u64> = 0..=u64::MAX;
@@ -84,6 +84,8 @@ pub(in crate::job) struct Streams {
     order: Order,
     /// For each map and column that some of the pulled rows lack, the latest event time among those rows.
     lacking_columns: BTreeMap<(MapId, usize), Timestamp>,
+    /// For each map, the times at which the pulled rows have the scores and decisions that its windows read.
+    pub(super) scores: BTreeMap<MapId, ScoreSurvey>,
 }
 
 /// The reads and events of one window state.
@@ -133,11 +135,28 @@ impl Streams {
             budget,
             order,
             lacking_columns: BTreeMap::new(),
+            scores: BTreeMap::new(),
         }
     }
 
     pub(in crate::job) fn hashes(&self) -> RangeInclusive<u64> {
         self.hashes.clone()
+    }
+
+    /// The memory that the streams take, in bytes.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Changes the budget, and leaves the streams that exceed it to later passes.
+    pub(super) fn set_budget(&mut self, budget: usize) {
+        self.budget = budget;
+        self.shrink();
+    }
+
+    /// The ids of the open streams, in no order.
+    pub(super) fn ids(&self) -> impl Iterator<Item = &StreamId> {
+        self.by_id.keys()
     }
 
     /// Whether the map or section of any stream satisfies a condition.

@@ -204,7 +204,7 @@ pub fn read_coverage<'a>(
         horizons
     };
     let horizons = reader.read_table(windows.id.delivery_watermarks(), read_horizons, &now_mono_us)?;
-    Ok(Cow::Owned(Coverage { ready, horizons }))
+    Ok(Cow::Owned(Coverage { ready, horizons, feature_horizons: Vec::new() }))
 }
 
 /// The horizon with this id, if it has ever been raised.

@@ -4,10 +4,13 @@
 //! The features are read from the entity's *window state*, the stored summary of its events. Only committed
 //! events count. The answer is a row of the map's schema in which nothing is set but the features and their
 //! time.
+//!
+//! A window state moves on with each event, so it cannot answer for every time. [`check_requested_time`]
+//! rejects the others, for which clients use a retrieval.
 
 use embergrid_base::row::{Builder, Scalar, Writer, check_entity};
-use embergrid_definitions::rolling::Plan;
-use embergrid_types::{Result, Timestamp};
+use embergrid_definitions::rolling::{Plan, WindowState};
+use embergrid_types::{Error, Result, Timestamp};
 
 use super::expired_events::remove_incomplete;
 use crate::{
@@ -56,6 +59,9 @@ fn read_rolling(
         Some(time) => plan.event_time(time, now)?,
         None => Plan::present(window_state, now),
     };
+    if requested_time.is_some() {
+        check_requested_time(view, plan, window_state, time, now)?;
+    }
 
     let mut row = Builder::of(&plan.schema, Writer::Grid);
     row.set(plan.time, Scalar::Timestamp(time))?;
@@ -91,21 +97,25 @@ fn read_windows(
         let Some(windows) = section.windows() else { continue };
         let Some(kind) = section.key_kind() else { continue };
         check_entity(entity, kind, request.key.affinity().unwrap_or_default())?;
-        records.push((section, committed(&log.state.store, windows.id, key.packed())));
+        records.push((section, &windows.plan, committed(&log.state.store, windows.id, key.packed())));
     }
 
     // All sections are read at one time. "Now" is late enough to include the newest event of each.
     let time = match requested_time {
         Some(time) => plan.event_time(time, now)?,
         None => {
-            let states = records.iter().map(|(_, record)| window_state_in(record.as_ref()));
+            let states = records.iter().map(|(.., record)| window_state_in(record.as_ref()));
             states.map(|state| Plan::present(state, now)).max().unwrap_or(now)
         }
     };
 
     let mut row = Builder::of(&enricher.schema, Writer::Grid);
     row.set(plan.time, Scalar::Timestamp(time))?;
-    for (section, record) in &records {
+    for (section, section_plan, record) in &records {
+        if requested_time.is_some() {
+            check_requested_time(view, section_plan, window_state_in(record.as_ref()), time, now)?;
+        }
+
         let state = record.as_ref().map(Record::value);
         let mut features = section.read(state, time, enricher.progress.filled, None).unwrap_or_default();
         features.remove(section.incomplete_columns(time));
@@ -116,4 +126,31 @@ fn read_windows(
 
     let record = Record::of(request.key.packed(), &row.finish_partial()?);
     Ok(Outcome { record: Some(record), ..Outcome::default() })
+}
+
+/// Rejects a time that a client has named, unless the window state has exactly the events before it.
+fn check_requested_time(
+    view: &MapView,
+    plan: &Plan,
+    window_state: WindowState<'_>,
+    time: Timestamp,
+    now: Timestamp,
+) -> Result<()> {
+    let reason = match window_state.newest() {
+        Some(newest) if newest >= time.0 => format!("the entity has an event at {}", Timestamp(newest)),
+        // The state of an idle entity is deleted once no read within the lateness needs it. For an earlier
+        // time, a deleted state cannot be told from an entity that has never had an event.
+        None if time.0 < now.0.saturating_sub(plan.layout.lateness_ms()) => {
+            "they have nothing of the entity, but may have deleted it as idle".to_owned()
+        }
+        _ => return Ok(()),
+    };
+
+    Err(Error::invalid(format!("the live windows cannot tell the features at {time}: {reason}")).hint(
+        format!(
+            "compute the features of past times from the stored rows, with `embergrid map features {} --from \
+         FILE`, `POST /v1/maps/MAP/features` or the call `RetrieveFeatures`",
+            view.map.name
+        ),
+    ))
 }

@@ -178,7 +178,7 @@ async fn run_pass(host: &Arc<NodeHost>, partitions: Vec<PartitionId>, shares: &S
 }
 
 /// Runs a future with each poll as a background task of the score pool.
-async fn on_pool<T: Send + 'static>(
+pub(super) async fn on_pool<T: Send + 'static>(
     grid: &Grid,
     future: impl Future<Output = T> + Send + 'static,
 ) -> Result<T> {

@@ -37,6 +37,15 @@ impl Grid {
         self.inner.shared.submit_work(partition, map, work).await
     }
 
+    /// Runs a future as a job's stage is run: at low priority, and giving way to live requests between two
+    /// polls. It must yield about once a millisecond.
+    pub async fn run_in_background<T: Send + 'static>(
+        &self,
+        future: impl Future<Output = T> + Send + 'static,
+    ) -> Result<T> {
+        driver::on_pool(self, future).await
+    }
+
     /// The committed counts of an unfinished update in a partition that this node leads.
     ///
     /// # Errors

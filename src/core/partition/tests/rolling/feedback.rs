@@ -1,13 +1,21 @@
 //! Rule 118: windows over the scores and decisions of earlier events.
 
+use std::future::ready;
+
 use embergrid_api::resource::ResourceFile;
+use embergrid_base::row::tuple;
 use embergrid_catalog::{ChangeSet, JobStage};
+use embergrid_definitions::{expr::StepBudget, rolling::Horizons};
 
 use super::{
     sources::{batch, open},
     *,
 };
-use crate::binding::admit;
+use crate::{
+    binding::admit,
+    job::{Retrieval, RetrievalPage, RetrievalRequest, RetrievedBatch, tests::finish},
+    store::TableReader,
+};
 
 const DECLINES: &str =
     r#"{ name = 'declines', agg = 'count', where = "decision = 'decline'", over = '10s' },"#;
@@ -174,6 +182,45 @@ fn added_features_get_the_values_that_would_have_been_served() {
         ]
     );
     assert_eq!(map.pay("a5", 0), ["score 6: a5 n=4 declines=1 risks=1"]);
+}
+
+#[test]
+fn a_retrieval_counts_what_was_served_and_knows_nothing_of_the_scores_of_history() {
+    let mut map = Payments::defined_by(&file(&[COUNT, DECLINES, RISKS]));
+    map.correct("a1", -30_000, 1.0);
+    map.score(1, Ok(1.0));
+    map.pay("a2", -15_000);
+    map.score(2, Ok(0.75));
+    map.pay("a3", -3_000);
+    map.score(3, Ok(0.75));
+    map.pay("a4", -2_000);
+    map.pass_until(5);
+    map.score(5, Ok(1.0));
+
+    let view = map.view().maps[&PAYMENTS].clone();
+    let request = RetrievalRequest {
+        entity: None,
+        features: ["n", "declines", "risks"].map(str::to_owned).into(),
+        is_history: true,
+        entities: vec!["a".to_owned(); 2],
+        times_ms: vec![WALL - 29_000, WALL],
+    };
+    let mut retrieval =
+        Retrieval::new(&view, request, Timestamp(WALL), usize::MAX, Box::new(|_| Ok(()))).unwrap();
+    let scan = finish(retrieval.add_reads()).unwrap().compile(&view).unwrap();
+    let mut page = RetrievalPage::default();
+    for row in map.bench.core.reader().read_table(PAYMENTS, TableReader::rows, || 0).unwrap() {
+        scan.add(&view, &mut page, &row, &StepBudget::for_row()).unwrap();
+    }
+    finish(retrieval.add_page(page)).unwrap();
+
+    let mut values = Vec::new();
+    let take = |batch: RetrievedBatch| {
+        values.extend(tuple::values(&batch.values).unwrap().into_iter().map(|value| value.as_f64()));
+        ready(())
+    };
+    finish(retrieval.fold(&Horizons::default(), take)).unwrap();
+    assert_eq!(values, [Some(1.0), None, None, Some(2.0), Some(1.0), Some(0.75)]);
 }
 
 #[test]

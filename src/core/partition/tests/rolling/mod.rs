@@ -14,6 +14,7 @@ mod precedence;
 mod reads;
 mod rebuild;
 mod replay;
+mod retrieval;
 mod sections;
 mod snapshots;
 mod sources;

@@ -59,13 +59,20 @@ fn a_window_ends_when_it_is_read() {
     map.pay("a1", 0);
     map.pay("a2", 3_000);
     assert_eq!(features(&mut map, None), ["a0 n=2"], "with an event that is ahead of the clock");
-    assert_eq!(features(&mut map, Some(1_000)), ["a0 n=1"]);
-    assert_eq!(features(&mut map, Some(999)), ["a0 n=null"]);
+    assert_eq!(features(&mut map, Some(3_001)), ["a0 n=2"]);
+    assert_eq!(features(&mut map, Some(3_000)), ["invalid"], "the window state has moved on");
     assert_eq!(features(&mut map, Some(60_001)), ["invalid"]);
     let before = map.bench.core.position();
     map.pass_until(10_000);
     assert_eq!(features(&mut map, None), ["a0 n=1"]);
     assert_eq!(map.bench.core.position(), before);
+}
+
+#[test]
+fn an_entity_without_a_window_state_is_read_only_within_the_lateness() {
+    let mut map = Payments::new();
+    assert_eq!(features(&mut map, Some(-1_000)), ["a0 n=0"]);
+    assert_eq!(features(&mut map, Some(-3_000)), ["invalid"], "its state may have been deleted since");
 }
 
 #[test]

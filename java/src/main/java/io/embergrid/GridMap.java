@@ -288,7 +288,7 @@ public final class GridMap {
 
     /**
      * Reads the rolling features that an entity's next event would get. The call first waits for the client's earlier asynchronous
-     * puts of the entity. All features are null if {@code at} is more than the map's lateness before the entity's newest event.
+     * puts of the entity. It is rejected if the live windows cannot tell the features at the time {@code at}.
      *
      * <pre>{@code
      * record Pace(long count_1h, Double mean_14d) {}
@@ -298,7 +298,7 @@ public final class GridMap {
      *
      * @param <T> the type of the result
      * @param entity the entity, such as a card; pass an integer as a decimal string
-     * @param at the time at which the windows end, or null for now; it must not be in the future
+     * @param at the time at which the windows end, or null for now; it must be after the entity's newest event, and not in the future
      * @param type a record with any subset of the features, or {@code Map.class}
      * @return the features
      */
@@ -312,7 +312,7 @@ public final class GridMap {
      * @param <T> the type of the result
      * @param entityName the {@code entity} of the windows in the schema
      * @param entity the entity, such as a merchant; pass an integer as a decimal string
-     * @param at the time at which the windows end, or null for now; it must not be in the future
+     * @param at the time at which the windows end, or null for now; it must be after the entity's newest event, and not in the future
      * @param type a record with any subset of the features, or {@code Map.class}
      * @return the features
      */

@@ -201,9 +201,9 @@ class ScoringTest extends ProxiedTest {
             visits.async().put(Key.of(id), new Visit("a/b", 7, NOW));
         }
         // It waits for the puts.
-        assertEquals(new OfCard(20), visits.async().getFeatures("a/b", NOW, OfCard.class).join());
+        assertEquals(new OfCard(20), visits.async().getFeatures("a/b", NOW.plusSeconds(1), OfCard.class).join());
         assertEquals(new OfCard(20), visits.getFeatures("a/b", null, OfCard.class));
-        assertEquals(new OfCard(0), visits.getFeatures("a/b", NOW.minusSeconds(1), OfCard.class));
+        Wait.forError(ErrorClass.INVALID, () -> visits.getFeatures("a/b", NOW, OfCard.class));
         assertEquals(Map.of("earlier", 0), visits.getFeatures("unseen", null, Map.class));
         Wait.until("the shop has all events", () -> visits.getFeaturesOf("shop", "7", null, OfShop.class).shop_count() == 20);
         assertEquals(new OfShop(0), visits.async().getFeaturesOf("shop", "8", null, OfShop.class).join());
