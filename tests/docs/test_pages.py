@@ -21,7 +21,10 @@ NETWORK_GUIDES = [ROOT / f"src/docs/guides/{name}.md" for name in ("texts", "ima
 #: src/burn/tests runs this one, because it builds burn.
 BURN_GUIDE = ROOT / "src/docs/guides/burn.md"
 #: python/tests runs these, because they need the Python package.
-PYTHON_PAGES = [ROOT / f"src/docs/{name}.md" for name in ("start/python", "guides/python-definitions", "guides/testing")]
+PYTHON_PAGES = [
+    ROOT / f"src/docs/{name}.md"
+    for name in ("start/python", "guides/python-definitions", "guides/recommender", "guides/testing")
+]
 #: docker/test runs the first of these. The second shows single commands from `--help`, which need a context.
 NOT_RUN_HERE = [ROOT / f"src/docs/reference/{name}.md" for name in ("containers", "commands")]
 ALL_PAGES = {path for part in ("start", "guides", "reference") for path in ROOT.glob(f"src/docs/{part}/*.md")}
