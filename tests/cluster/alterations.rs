@@ -7,7 +7,7 @@ use embergrid_types::{Class, Error, Key};
 use serde_json::{Value, json};
 
 use crate::{
-    jobs_failover::over,
+    job_end::over,
     nodes::{Cluster, soon},
 };
 

@@ -20,7 +20,7 @@ use tokio::{
 };
 
 use crate::{
-    jobs_failover::over,
+    job_end::over,
     node::{self, PAYMENTS},
     nodes::{Cluster, options, soon},
     payments::{CARDS, WITH_CONTEXT, number, pay, purchase, schema},

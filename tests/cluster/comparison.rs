@@ -15,7 +15,7 @@ use embergrid_node::runtime::{Grid, Options};
 use serde_json::Value;
 
 use crate::{
-    jobs_failover::over,
+    job_end::over,
     nodes::{Cluster, options, soon},
     scoring::{model, patients, text},
 };

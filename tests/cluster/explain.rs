@@ -11,7 +11,7 @@ use serde_json::json;
 
 use crate::{
     alterations::apply,
-    jobs_failover::over,
+    job_end::over,
     nodes::Cluster,
     requests::json_of,
     scoring::{patients, screening},

@@ -1,15 +1,13 @@
 //! A job over several nodes, one of which is killed while it runs: every row is scored all the same, and
 //! counted once.
 
-use embergrid_client::{
-    Client, Map,
-    report::job::{Job, JobState},
-};
+use embergrid_client::{Map, report::job::JobState};
 use embergrid_node::runtime::Grid;
 use embergrid_types::{JobId, Key};
 use serde_json::Value;
 
 use crate::{
+    job_end::over,
     nodes::{Cluster, soon},
     scoring::{model, patients, text},
 };
@@ -26,21 +24,6 @@ async fn store(map: &Map, times: i64) -> Vec<Key> {
         puts.into_iter().for_each(|put| drop(put.unwrap()));
     }
     rows.into_iter().map(|(key, _)| key).collect()
-}
-
-pub(crate) async fn over(client: &Client, job: u32) -> Job {
-    soon(async {
-        loop {
-            // Whoever is asked may just have been killed.
-            if let Ok(job) = client.job(job).await
-                && job.state != JobState::Running
-            {
-                return job;
-            }
-            tokio::time::sleep(std::time::Duration::from_millis(10)).await;
-        }
-    })
-    .await
 }
 
 /// The row's score, and the job that gave it.

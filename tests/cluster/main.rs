@@ -23,7 +23,6 @@ mod drift;
 mod durability;
 mod explain;
 mod failover;
-mod feedback;
 mod forwarding;
 mod group_commit;
 mod grpc;
@@ -65,4 +64,4 @@ mod updates;
 #[path = "../support/mod.rs"]
 mod support;
 
-use support::{background, cards, node, nodes, old_directory, payments, requests};
+use support::{background, cards, job_end, node, nodes, old_directory, payments, requests, stumps};

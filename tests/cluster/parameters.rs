@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use crate::{
     grpc::key,
-    jobs_failover::over,
+    job_end::over,
     node::{self, PAYMENTS},
     nodes::{Cluster, soon},
     raw::{channel, packed, session, unpacked},

@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use crate::{
     backup::{call, rule, select, with_rule},
-    jobs_failover::over,
+    job_end::over,
     nodes::{Cluster, options, soon},
 };
 

@@ -6,7 +6,7 @@ use embergrid_client::{Class, Timestamp, Updated, report::job::JobState};
 use serde_json::{Value, json};
 
 use crate::{
-    jobs_failover::over,
+    job_end::over,
     nodes::{Cluster, soon},
     payments::{CARDS, WITH_CONTEXT, number, pay, payment, purchase, schema},
     requests::json_of,

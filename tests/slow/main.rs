@@ -5,6 +5,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
+mod feedback;
 #[cfg(target_os = "linux")]
 mod flood;
 mod health;
@@ -27,4 +28,4 @@ mod support;
 
 #[cfg(target_os = "linux")]
 use support::small_node;
-use support::{background, cards, node, nodes, old_directory, payments, process, requests};
+use support::{background, cards, job_end, node, nodes, old_directory, payments, process, requests, stumps};

@@ -5,6 +5,7 @@
 
 pub(crate) mod background;
 pub(crate) mod cards;
+pub(crate) mod job_end;
 pub(crate) mod node;
 pub(crate) mod nodes;
 pub(crate) mod old_directory;
@@ -14,3 +15,4 @@ pub(crate) mod process;
 pub(crate) mod requests;
 #[cfg(target_os = "linux")]
 pub(crate) mod small_node;
+pub(crate) mod stumps;

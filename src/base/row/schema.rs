@@ -8,7 +8,7 @@
 //! Only the [`History`] is serialized. All other fields are tables that are derived from it, to speed up the
 //! reading and checking of rows.
 
-use embergrid_types::{Error, Result, SchemaId, nearest, shown_name};
+use embergrid_types::{Error, ErrorDetail, Result, SchemaId, nearest, shown_name};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -122,7 +122,9 @@ impl Schema {
     /// The index of the column of this name, or a rejection that names the nearest one.
     pub fn require(&self, name: &str) -> Result<usize> {
         self.column(name).ok_or_else(|| {
-            let error = Error::invalid(format!("there is no column `{}`", shown_name(name)));
+            let shown = shown_name(name).to_string();
+            let error = Error::invalid(format!("there is no column `{shown}`"))
+                .detail(ErrorDetail::Unknown { kind: "column".into(), name: shown });
             if self.history.has_dropped(name) {
                 return error.hint("it was dropped, or this apply would drop it while it is still in use");
             }

@@ -16,7 +16,7 @@ use embergrid_api::resource::{
     map::{MapSpec, MapStatus},
 };
 use embergrid_base::row::{PROVENANCE_PREFIX, schema_file::MapFile};
-use embergrid_types::{Error, Result, Timestamp};
+use embergrid_types::{Error, ErrorDetail, Result, Timestamp};
 
 use super::{
     change_set::{ChangeSet, Definition},
@@ -265,23 +265,22 @@ impl Command {
 /// A map is applied before its bindings, because their models and rules may read its features. So a feature
 /// or a computed column that reads a score needs the map's own file to declare it, with its type.
 fn with_score_hint(error: Error, catalog: &Catalog, map: &str, set: &ChangeSet) -> Error {
-    let in_set = set.definitions.iter().filter(|definition| definition.kind == BindingSpec::KIND);
-    let mut bindings: Vec<BindingSpec> =
-        in_set.filter_map(|definition| definition.checked::<BindingSpec>().ok()).collect();
-    bindings.extend(catalog.bindings().map(|binding| binding.spec.clone()));
+    let column = match error.detail.as_deref() {
+        Some(ErrorDetail::Unknown { kind, name }) if kind == "column" => name.clone(),
+        _ => return error,
+    };
 
-    for binding in bindings.iter().filter(|binding| binding.map == map) {
-        for column in binding.columns() {
-            if error.message.contains(&format!("there is no column `{column}`")) {
-                let kind = if binding.outputs.contains_key(column) { "f64" } else { "str" };
-                return error.hint(format!(
-                    "a binding writes it: to read it here, declare it in the map, such as \
-                     `scores = [{{ name = \"{column}\", type = \"{kind}\" }}]`"
-                ));
-            }
-        }
-    }
-    error
+    let in_set = set.definitions.iter().filter(|definition| definition.kind == BindingSpec::KIND);
+    let requested = in_set.filter_map(|definition| definition.checked::<BindingSpec>().ok());
+    let mut bindings = requested.chain(catalog.bindings().map(|binding| binding.spec.clone()));
+    let writes_it = |spec: &BindingSpec| spec.map == map && spec.columns().any(|written| *written == *column);
+    let Some(writer) = bindings.find(writes_it) else { return error };
+
+    let kind = if writer.outputs.contains_key(&column) { "f64" } else { "str" };
+    error.hint(format!(
+        "a binding writes it: to read it here, declare it in the map, such as \
+         `scores = [{{ name = \"{column}\", type = \"{kind}\" }}]`"
+    ))
 }
 
 /// The name of the latest map that a file creates or changes.

@@ -4,13 +4,13 @@
 //! models score the row. One computed column may read another, so they are sorted into layers, and the row is
 //! repacked after each layer.
 //!
-//! The columns that read a score, directly or through others, form a set of their own. It is evaluated after
-//! the models and before the decision rules, and again whenever a score of the stored row changes.
-//!
 //! By then, rolling windows may have counted the row, so an expression that fails cannot reject the write any
 //! more. Its column is flagged as *missing* instead. Unlike a null, that says that a value should be there
 //! and could not be had, which makes decision rules fall back. The flag spreads to every computed column that
 //! reads a missing value.
+//!
+//! The columns that read a score, directly or through others, form a set of their own. It is evaluated after
+//! the models and before the decision rules, and again whenever a score of the stored row changes.
 //!
 //! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
 //! the simulator can switch on.

@@ -30,7 +30,7 @@ pub struct NamedWindows {
     pub id: MapId,
     /// The type of the entity.
     pub entity_kind: Kind,
-    /// All its features, compiled for the schema of the map that counts the events.
+    /// Its features, compiled for the schema of the map that counts the events.
     pub plan: Arc<Plan>,
     /// The label whose changes are the events, or `None` if the events are new rows.
     pub on: Option<BoolLabel>,
@@ -59,12 +59,16 @@ pub struct NamedFeature {
 pub struct Coverage {
     /// The number of leading series that need no backfill. The features of the others are missing.
     pub ready: usize,
-    /// The index of each series that lacks the events of expired rows, with its *horizon*: the latest time of
-    /// those events. A feature is missing while its window reaches back to that.
-    pub horizons: Vec<(usize, Timestamp)>,
-    /// The column of each feature that has a horizon of its own: in a replay, the end of the time in which events
-    /// had none of the scores or decisions that it reads.
-    pub feature_horizons: Vec<(usize, Timestamp)>,
+    /// The column of each feature that lacks some events, with the time from which its window no longer reaches
+    /// back to them. The feature is missing before that time.
+    pub complete_from: Vec<(usize, Timestamp)>,
+}
+
+impl Coverage {
+    /// The columns of the features whose windows at `time` reach back to events that they lack.
+    pub fn incomplete_columns(&self, time: Timestamp) -> impl Iterator<Item = usize> + '_ {
+        self.complete_from.iter().filter(move |(_, from)| time < *from).map(|(column, _)| *column)
+    }
 }
 
 impl NamedWindows {
@@ -121,13 +125,7 @@ impl NamedWindows {
         }
 
         let mut features = plan.features(state, coverage.ready, time, None);
-        for &(series, horizon) in &coverage.horizons {
-            features.remove(plan.incomplete_columns(series..series + 1, time, horizon));
-        }
-        for &(feature, horizon) in &coverage.feature_horizons {
-            let incomplete = plan.incomplete_columns(0..plan.layout.series(), time, horizon);
-            features.remove(incomplete.filter(|column| *column == feature));
-        }
+        features.remove(coverage.incomplete_columns(time));
         Some(features)
     }
 
@@ -193,11 +191,12 @@ impl<'a> MapShape<'a> {
             }
 
             let plan = self.section_plan(windows)?;
-            let coverage = Coverage {
-                ready: plan.series_upto(self.enrichment.ready),
-                horizons: plan.series_horizons(&self.enrichment.horizons),
-                feature_horizons: Vec::new(),
-            };
+            let mut complete_from = Vec::new();
+            for (series, horizon) in plan.series_horizons(&self.enrichment.horizons) {
+                complete_from.extend(plan.complete_from(series..series + 1, horizon));
+            }
+            let coverage = Coverage { ready: plan.series_upto(self.enrichment.ready), complete_from };
+
             found.push(NamedWindows {
                 id: self.id.section(number),
                 // An entity without a type is rejected when its own section is compiled.

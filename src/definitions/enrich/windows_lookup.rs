@@ -15,7 +15,7 @@ use super::{Coverage, MapShape, NamedWindows};
 /// A compiled lookup of windows.
 #[derive(Debug)]
 pub struct WindowsLookup {
-    /// The window states that it reads.
+    /// The window states that it reads, with [only](NamedWindows::only) the features that it copies.
     pub windows: NamedWindows,
     /// The column that says whether the row has a key.
     pub found: usize,
@@ -89,7 +89,10 @@ impl MapShape<'_> {
                 return Err(in_different_tables(&name, first_column, column));
             }
         }
-        Ok(Some(all.swap_remove(first.map_or(0, |(index, _)| index))))
+
+        // The other map may have many more features, which no write should wait for.
+        let windows = all.swap_remove(first.map_or(0, |(index, _)| index));
+        Ok(Some(windows.only(|feature| lookup.columns.contains(&feature.name)).unwrap_or(windows)))
     }
 }
 

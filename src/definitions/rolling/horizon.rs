@@ -46,13 +46,21 @@ impl Plan {
         time: Timestamp,
         horizon: Timestamp,
     ) -> impl Iterator<Item = usize> + '_ {
-        let complete_ms = time.0.saturating_sub(horizon.0);
+        self.complete_from(series, horizon).filter(move |(_, from)| time < *from).map(|(column, _)| column)
+    }
+
+    /// The columns of the features in these series, each with the time from which its window no longer reaches
+    /// back to `horizon`.
+    pub fn complete_from(
+        &self,
+        series: Range<usize>,
+        horizon: Timestamp,
+    ) -> impl Iterator<Item = (usize, Timestamp)> + '_ {
         let series = self.series.get(series).unwrap_or_default();
-        series
-            .iter()
-            .flat_map(|series| &series.features)
-            .filter(move |feature| feature.window_ms > complete_ms)
-            .flat_map(|feature| feature.columns())
+        series.iter().flat_map(|series| &series.features).flat_map(move |feature| {
+            let from = Timestamp(horizon.0.saturating_add(feature.window_ms));
+            feature.columns().map(move |column| (column, from))
+        })
     }
 
     /// The ranges of the series that were added together, and so were backfilled together.

@@ -298,8 +298,12 @@ impl Plan {
         for series in &self.series {
             let wanted = series.features.iter().filter(|feature| columns.contains(&feature.column));
             let features: Vec<FeaturePlan> = wanted.cloned().collect();
-            let of = if features.is_empty() { Vec::new() } else { series.of.clone() };
-            narrowed.push(SeriesPlan { of, condition: None, features, ..*series });
+            let (of, condition) = if features.is_empty() {
+                (Vec::new(), None)
+            } else {
+                (series.of.clone(), series.condition.clone())
+            };
+            narrowed.push(SeriesPlan { of, condition, features, ..*series });
         }
 
         Plan {
@@ -417,11 +421,6 @@ impl Plan {
     /// The columns that its features aggregate or select by, with repeats.
     pub fn inputs(&self) -> impl Iterator<Item = usize> + '_ {
         self.series.iter().filter(|series| !series.features.is_empty()).flat_map(SeriesPlan::inputs)
-    }
-
-    /// The indices of the series that aggregate a column, or select by it.
-    pub fn series_reading(&self, column: usize) -> impl Iterator<Item = usize> + '_ {
-        (0..self.series.len()).filter(move |index| self.series[*index].inputs().any(|input| input == column))
     }
 
     /// Whether a row lacks a column that the feature in `column` is computed from. If so, the earlier rows

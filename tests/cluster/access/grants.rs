@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::{BINDING, Guarded, MAP, MODEL, admin, connect};
 use crate::{
-    jobs_failover::over,
+    job_end::over,
     node::PAYMENTS,
     nodes::{self, Cluster},
     raw, requests,

@@ -4,7 +4,7 @@ use embergrid_client::{Class, Sql};
 use serde_json::json;
 
 use super::{Guarded, admin};
-use crate::{jobs_failover::over, node::PAYMENTS};
+use crate::{job_end::over, node::PAYMENTS};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_audit_log_and_a_job_show_no_more_of_a_value_than_of_a_literal() {

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::{admin, connect};
 use crate::{
-    jobs_failover::over,
+    job_end::over,
     nodes::{self, Cluster},
     processors::{COUNTS_CALLS, by_hand, deploy, invoke, withdrawals},
     requests::request_with,

@@ -18,7 +18,7 @@ use embergrid_node::runtime::{Grid, Options};
 use serde_json::{Value, json};
 
 use crate::{
-    jobs_failover::over,
+    job_end::over,
     node,
     nodes::{Cluster, options, soon},
     payments::number,

@@ -11,7 +11,7 @@ use embergrid_node::runtime::Grid;
 use embergrid_types::{MapId, PartitionId};
 
 use super::*;
-use crate::{jobs_failover::over, node, nodes::soon, proxy::Proxy};
+use crate::{job_end::over, node, nodes::soon, proxy::Proxy};
 
 fn counts(job: &Job) -> (JobState, u64, u64) {
     (job.state, job.done.unwrap(), job.rejected.unwrap())

@@ -44,7 +44,7 @@ pub(super) async fn collect(
     let mut parts = Vec::new();
     for source in (0..pass.partition_count).map(PartitionId) {
         let now = pass.time().await?;
-        parts.push(pull(pass, pass.job.map, source, wanted, now, streams).await?);
+        parts.push(pull(pass, pass.job.map, source, wanted, now, streams).await?.part);
         check_unexpired(pass, source).await?;
 
         // A pulled event may still be in that partition's outbox. If it were delivered after the swap, it

@@ -10,7 +10,7 @@
 //! outside the map, such as a row of another map, pulls the events of the map's own entity too.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     ops::{Range, RangeInclusive},
 };
 
@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     streams::{ALL_HASHES, StreamId, Streams},
-    unscored::ScoreSurvey,
+    survey::Survey,
 };
 use crate::{
     job::{Pass, pace::yield_now},
@@ -48,10 +48,13 @@ const PAGE_STEPS: u64 = 16 * SLICE_STEPS;
 /// `invalid` if the time is invalid or in the future. A row that was written before the map had `[rolling]`
 /// was never checked for that, and then counts as no event.
 pub(in crate::job) fn event_time(plan: &Plan, row: RowRef<'_>, now: Timestamp) -> Result<Timestamp> {
-    let stated = plan.stated_time(row);
+    checked_time(plan, plan.stated_time(row), now)
+}
 
-    // With `future = "now"`, a live write in the future would count at the present time instead. A stored row
-    // cannot, so it is rejected then too.
+/// Returns the time of a stored row or a retrieved pair, unless it is invalid or in the future.
+pub(super) fn checked_time(plan: &Plan, stated: Timestamp, now: Timestamp) -> Result<Timestamp> {
+    // With `future = "now"`, a live write in the future would count at the present time instead. These cannot,
+    // so they are rejected then too.
     if plan.event_time(stated, now)? != stated {
         let column = &plan.schema.columns()[plan.time].name;
         return Err(Error::invalid(format!("`{column}` is {stated}, in the future")));
@@ -202,29 +205,20 @@ pub struct EventPage {
     tally: JobTally,
     /// The error of the first rejected row.
     rejection: Option<String>,
-    /// For a reader from outside the map: the columns that windows read and some rows lack, each with the
-    /// latest event time among those rows.
-    lacking_columns: BTreeMap<usize, Timestamp>,
-    /// The same for scores and decisions.
-    scores: ScoreSurvey,
+    /// The survey of the rows that were read. It is empty unless the reader is from outside the map.
+    survey: Survey,
 }
 
-impl EventPage {
-    fn add_lacking_columns(&mut self, view: &MapView, record: &Record, row: RowRef<'_>) {
-        let Some(plan) = &view.rolling else { return };
-        let time = plan.stated_time(row);
-        self.scores.add_row(view, record, time);
-
-        let written = view.window_inputs.iter().filter(|column| !plan.score_inputs.contains(column));
-        for &column in written.filter(|column| row.lacks(**column)) {
-            let latest = self.lacking_columns.entry(column).or_insert(time);
-            *latest = time.max(*latest);
-        }
-    }
+/// What the rows of a partition have given, besides their events.
+pub(in crate::job) struct Pulled {
+    /// The counts of the rows.
+    pub(in crate::job) part: JobPart,
+    /// It is empty unless the events were for a reader from [outside the map](Wanted::Windows).
+    pub(super) survey: Survey,
 }
 
 /// Adds the `wanted` events of a map in one partition to `streams`, which has a list of events for each
-/// window state. Returns the counts of the partition's rows.
+/// window state.
 pub(in crate::job) async fn pull(
     pass: &Pass,
     map: MapId,
@@ -232,8 +226,9 @@ pub(in crate::job) async fn pull(
     wanted: &Wanted,
     now: Timestamp,
     streams: &mut Streams,
-) -> Result<JobPart> {
+) -> Result<Pulled> {
     let mut part = JobPart::new(partition);
+    let mut survey = Survey::default();
     let mut after = None;
     loop {
         yield_now().await;
@@ -251,10 +246,7 @@ pub(in crate::job) async fn pull(
             }
             streams.add_event(event);
         }
-        for (column, time) in page.lacking_columns {
-            streams.add_lacking_column(map, column, time);
-        }
-        streams.scores.entry(map).or_default().merge(page.scores);
+        survey.merge(page.survey);
         part.tally += page.tally;
         if part.rejection.is_none() {
             part.rejection = page.rejection;
@@ -262,7 +254,7 @@ pub(in crate::job) async fn pull(
 
         after = page.last_key;
         if after.is_none() {
-            return Ok(part);
+            return Ok(Pulled { part, survey });
         }
     }
 }
@@ -305,7 +297,7 @@ impl EventQuery {
             let key = Key::from_packed(record.key())?;
 
             if is_outside {
-                page.add_lacking_columns(view, &record, row);
+                page.survey.add_row(view, &record, row);
             }
 
             // A row on which an expression fails is counted as rejected, and does not fail the page.

@@ -5,13 +5,11 @@
 //! partitions, and a payment sees the ones that became known strictly before it. The live window states of
 //! the logins are not used, so it does not matter whether their own backfill has ended.
 //!
-//! Two kinds of rows cannot give their events: those that have expired, and those that are older than a
-//! column which a feature reads. The latest event time among them is a *horizon*, and a value whose window
-//! reaches back to it is missing.
+//! A [`Survey`] of the logins tells which values their rows do not determine. Those are missing.
 //!
 //! Numbered rules are those of `src/docs/internals/protocol.md`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use embergrid_base::row::RowRef;
 use embergrid_definitions::{
@@ -23,75 +21,76 @@ use embergrid_types::{Error, KeyRef, MapId, PartitionId, Result, Timestamp};
 
 use super::{
     events::{Wanted, pull},
-    streams::{StreamId, Streams},
+    streams::{Order, StreamId, Streams},
+    survey::{Start, Survey},
 };
 use crate::{job::Pass, partition::MapView, store::Record};
 
-/// Adds the events of the windows that `view` looks up to the streams that its rows read. Returns the gaps in
-/// those events, by the id of the windows.
+/// What a replay knows about the events of some windows that it looks up.
+#[derive(Debug)]
+pub(super) struct LookedUp {
+    coverage: Coverage,
+    /// The beginning of their map. `None` if that hides no events, as when they are folded by event time.
+    start: Option<Start>,
+}
+
+impl LookedUp {
+    /// The coverage for a row with this event time and this admission time.
+    ///
+    /// If the logins of last year were written as live ones, the payments of last year knew none of them. All
+    /// their features are missing then, because counts of 0 would be taken for the truth.
+    pub(super) fn coverage_at(&self, time: Timestamp, admitted_us: i64) -> &Coverage {
+        static NOTHING: Coverage = Coverage { ready: 0, complete_from: Vec::new() };
+
+        let is_hidden = self.start.is_some_and(|start| start.hides_events(time, admitted_us));
+        if is_hidden { &NOTHING } else { &self.coverage }
+    }
+}
+
+/// Adds the events of the windows that `view` looks up to the streams that its rows read, and their horizons to
+/// `expired`. The result is keyed by the ids of the windows.
 pub(super) async fn pull_looked_up(
     pass: &Pass,
     view: &MapView,
     now: Timestamp,
     streams: &mut Streams,
-) -> Result<BTreeMap<MapId, Coverage>> {
+    expired: &mut Horizons,
+) -> Result<BTreeMap<MapId, LookedUp>> {
     // The rows of another map are read once, however many lookups name it.
-    let mut by_map: BTreeMap<MapId, BTreeMap<MapId, &NamedWindows>> = BTreeMap::new();
+    let mut by_map: BTreeMap<MapId, Vec<&NamedWindows>> = BTreeMap::new();
     for (_, WindowsLookup { windows, .. }) in view.windows_lookups() {
         if streams.has(|id| id == windows.id) {
-            by_map.entry(windows.id.owner()).or_default().insert(windows.id, windows);
+            by_map.entry(windows.id.owner()).or_default().push(windows);
         }
     }
 
-    let mut coverages = BTreeMap::new();
+    let mut looked_up: BTreeMap<MapId, LookedUp> = BTreeMap::new();
     for (map, read) in by_map {
         let other = pass.view.maps.get(&map).ok_or_else(|| Error::conflict("a looked-up map was dropped"))?;
-        let wanted = Wanted::Windows { ids: read.keys().copied().collect(), level: other.map.level() };
+        let ids: BTreeSet<MapId> = read.iter().map(|windows| windows.id).collect();
+        let wanted = Wanted::Windows { ids: Vec::from_iter(ids), level: other.map.level() };
 
-        let mut horizons = Horizons::default();
+        let mut survey = Survey::default();
         for partition in (0..pass.partition_count).map(PartitionId) {
-            pull(pass, map, partition, &wanted, now, streams).await?;
-            horizons.merge(&pass.horizons_of(map, partition).await?);
+            survey.merge(pull(pass, map, partition, &wanted, now, streams).await?.survey);
+            expired.merge(&pass.horizons_of(map, partition).await?);
         }
 
-        for (id, windows) in read {
-            coverages.insert(id, coverage(other, windows, &horizons, streams));
+        let start = match streams.order() {
+            Order::Knowledge => survey.start(map, expired),
+            Order::EventTime => None,
+        };
+
+        // Two lookups may copy different features of the same windows.
+        for windows in read {
+            let mut coverage = survey.coverage(other, windows, expired);
+            if let Some(earlier) = looked_up.remove(&windows.id) {
+                coverage.complete_from.extend(earlier.coverage.complete_from);
+            }
+            looked_up.insert(windows.id, LookedUp { coverage, start });
         }
     }
-    Ok(coverages)
-}
-
-/// The gaps in the pulled events of some `windows` of the map `other`.
-fn coverage(other: &MapView, windows: &NamedWindows, expired: &Horizons, streams: &Streams) -> Coverage {
-    let plan = &windows.plan;
-    let all_series = 0..plan.layout.series();
-
-    let mut horizons = Vec::new();
-    if let Some(horizon) = expired.get(windows.id) {
-        horizons.extend(all_series.clone().map(|series| (series, horizon)));
-    }
-
-    let mut sections = other.enricher.iter().flat_map(|enricher| enricher.windows());
-    let section = sections.find(|(_, counting)| counting.id == windows.id);
-    for (column, horizon) in streams.lacking_columns(other.map.id) {
-        // A row without its entity is missing from every series. Windows over a label are exempt from the
-        // check of their values, because those arrive only with the label.
-        if section.is_some_and(|(section, _)| section.entity_columns().any(|entity| entity == column)) {
-            horizons.extend(all_series.clone().map(|series| (series, horizon)));
-        } else if windows.on.is_none() {
-            horizons.extend(plan.series_reading(column).map(|series| (series, horizon)));
-        }
-    }
-
-    // A plain count may share its series with a feature over scores, so these horizons are those of features.
-    let mut feature_horizons = Vec::new();
-    if let Some(scores) = streams.scores.get(&other.map.id) {
-        for feature in plan.feedback_columns() {
-            let horizon = plan.inputs_of(feature).filter_map(|input| scores.horizon(input)).max();
-            feature_horizons.extend(horizon.map(|horizon| (feature, horizon)));
-        }
-    }
-    Coverage { ready: all_series.end, horizons, feature_horizons }
+    Ok(looked_up)
 }
 
 /// The lookups by which a row reads a stream. There may be several: a transfer may look up the logins of its

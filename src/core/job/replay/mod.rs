@@ -9,7 +9,7 @@
 //! - [`events`] derives the events from stored rows, also from those on other nodes.
 //! - [`streams`] groups and orders them, within a memory budget.
 //! - [`lookups`] adds the events of other maps, whose windows the rows look up.
-//! - [`unscored`] finds the time from which their windows over scores and decisions are known.
+//! - [`survey`] and [`unscored`] find the times for which the rows of such a map determine its windows.
 //! - [`windows`] folds them, and computes the values of the rows.
 //! - [`completion`] selects the values that a row takes, and [`results`] stores them.
 //! - [`retrieval`] replays the events for reads that come from a client, and stores nothing.
@@ -22,6 +22,7 @@ pub(super) mod lookups;
 pub(crate) mod results;
 pub(super) mod retrieval;
 pub(super) mod streams;
+mod survey;
 mod unscored;
 pub(crate) mod windows;
 

@@ -26,7 +26,7 @@ use embergrid_types::{Key, MapId, Timestamp};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::{events::StreamEvent, unscored::ScoreSurvey};
+use super::events::StreamEvent;
 
 /// The hashes of all streams.
 pub(in crate::job) const ALL_HASHES: RangeInclusive<u64> = 0..=u64::MAX;
@@ -82,10 +82,6 @@ pub(in crate::job) struct Streams {
     /// The limit for `bytes`.
     budget: usize,
     order: Order,
-    /// For each map and column that some of the pulled rows lack, the latest event time among those rows.
-    lacking_columns: BTreeMap<(MapId, usize), Timestamp>,
-    /// For each map, the times at which the pulled rows have the scores and decisions that its windows read.
-    pub(super) scores: BTreeMap<MapId, ScoreSurvey>,
 }
 
 /// The reads and events of one window state.
@@ -127,20 +123,15 @@ pub(in crate::job) enum Role {
 impl Streams {
     /// Begins a pass over the streams with these hashes.
     pub(in crate::job) fn new(hashes: RangeInclusive<u64>, budget: usize, order: Order) -> Self {
-        Streams {
-            by_id: HashMap::new(),
-            last_hash: *hashes.end(),
-            hashes,
-            bytes: 0,
-            budget,
-            order,
-            lacking_columns: BTreeMap::new(),
-            scores: BTreeMap::new(),
-        }
+        Streams { by_id: HashMap::new(), last_hash: *hashes.end(), hashes, bytes: 0, budget, order }
     }
 
     pub(in crate::job) fn hashes(&self) -> RangeInclusive<u64> {
         self.hashes.clone()
+    }
+
+    pub(super) fn order(&self) -> Order {
+        self.order
     }
 
     /// The memory that the streams take, in bytes.
@@ -230,18 +221,6 @@ impl Streams {
         let role = if is_label { Role::Label } else { Role::Creation };
         self.bytes += stream.push(position, event.rank, role, event.key.packed(), &event.packed);
         self.shrink();
-    }
-
-    /// Records that a row with this event time lacks a column, because it is older than that. Its events take
-    /// the value for a null, although it is unknown.
-    pub(super) fn add_lacking_column(&mut self, map: MapId, column: usize, time: Timestamp) {
-        let latest = self.lacking_columns.entry((map, column)).or_insert(time);
-        *latest = time.max(*latest);
-    }
-
-    /// The [lacking columns](Self::add_lacking_column) of a map, each with its latest time.
-    pub(super) fn lacking_columns(&self, map: MapId) -> impl Iterator<Item = (usize, Timestamp)> {
-        self.lacking_columns.range((map, 0)..=(map, usize::MAX)).map(|((_, column), time)| (*column, *time))
     }
 
     /// Leaves the upper half of the hashes to a later pass, again and again, until the rest fits the budget.

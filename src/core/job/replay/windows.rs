@@ -26,7 +26,7 @@ use embergrid_base::{
     row::{Builder, Editor, RowRef, Schema, Writer, with_known, with_scores},
 };
 use embergrid_definitions::{
-    enrich::{Coverage, Section},
+    enrich::Section,
     expr::{RowInput, StepBudget},
     rolling::{Horizons, Plan, WindowState},
 };
@@ -35,7 +35,7 @@ use embergrid_types::{Error, Key, KeyRef, MapId, PartitionId, Result, RowVersion
 use super::{
     completion::Gaps,
     events::{StreamEvent, Wanted, event_time, pull, rolling_arrival, section_events},
-    lookups::{lookups_reading, pull_looked_up},
+    lookups::{LookedUp, lookups_reading, pull_looked_up},
     streams::{ALL_HASHES, Order, Position, Role, Stream, StreamId, Streams},
 };
 use crate::{
@@ -61,10 +61,11 @@ pub(crate) struct WindowReplay {
     /// The rows of all added partitions, one partition after the other.
     rows: Vec<ReplayedRow>,
     partitions: Vec<ReplayedPartition>,
-    /// The horizons of the map and its sections, merged over all partitions that were read so far.
+    /// The horizons of the map, its sections and the windows that it looks up, merged over all partitions that
+    /// were read so far.
     horizons: Horizons,
-    /// The gaps in the events of the windows that the present range of streams looks up, by their ids.
-    looked_up: BTreeMap<MapId, Coverage>,
+    /// The windows of other maps that the present range of streams reads, by their ids.
+    looked_up: BTreeMap<MapId, LookedUp>,
     streams: Streams,
     slice: TimeSlice,
 }
@@ -224,7 +225,8 @@ impl WindowReplay {
             }
         }
 
-        self.looked_up = pull_looked_up(pass, &self.view, self.now, &mut self.streams).await?;
+        self.looked_up =
+            pull_looked_up(pass, &self.view, self.now, &mut self.streams, &mut self.horizons).await?;
         Ok(self.fold().await)
     }
 
@@ -245,7 +247,6 @@ impl WindowReplay {
     /// Whether rows have expired that had events for a map or a section, which may be a looked-up one.
     pub(in crate::job) fn has_horizon(&self, id: MapId) -> bool {
         self.horizons.get(id).is_some()
-            || self.looked_up.get(&id).is_some_and(|coverage| !coverage.horizons.is_empty())
     }
 
     /// The rows of each partition, in the order in which they were added.
@@ -365,7 +366,7 @@ impl WindowReplay {
                     let horizon = self.horizon(id, index as usize);
                     let row = &mut self.rows[index as usize];
                     let read = match self.looked_up.get(&id) {
-                        Some(coverage) => row.look_up(&self.view, stream_id, &window_state, time, coverage),
+                        Some(looked_up) => row.look_up(&self.view, stream_id, &window_state, time, looked_up),
                         None => row.read(plan, ready_series, WindowState(&window_state), time, horizon),
                     };
                     if let Err(error) = read {
@@ -433,11 +434,14 @@ impl ReplayedRow {
         stream: &StreamId,
         window_state: &[u8],
         time: Timestamp,
-        coverage: &Coverage,
+        looked_up: &LookedUp,
     ) -> Result<()> {
-        let (Some(Ok(values)), Some(schema)) = (&mut self.values, view.map.schema()) else { return Ok(()) };
+        let Some(Ok(values)) = &mut self.values else { return Ok(()) };
+        let Some(plan) = &view.rolling else { return Ok(()) };
+        let row = RowRef::trusted(&plan.schema, self.record.value())?;
+        let coverage = looked_up.coverage_at(time, plan.admitted_us(row));
 
-        let mut editor = Editor::new(schema, values)?;
+        let mut editor = Editor::new(&plan.schema, values)?;
         for lookup in lookups_reading(view, stream, &self.record)? {
             lookup.read(Some(window_state), time, coverage, &mut editor)?;
         }

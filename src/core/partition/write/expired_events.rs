@@ -194,17 +194,17 @@ pub fn read_coverage<'a>(
     // in the opposite order.
     let ready = reader.read_table(windows.table(), TableReader::ready_series, &now_mono_us)?;
     let read_horizons = |table: &TableReader| {
-        let mut horizons = Vec::new();
+        let mut complete_from = Vec::new();
         for series in windows.plan.additions() {
             let row = table.find(key_of(FIRST_SERIES_ID + series.start as u64).packed());
             if let Some(horizon) = horizon_of(Seconds::of(row.as_ref())) {
-                horizons.extend(series.map(|index| (index, horizon)));
+                complete_from.extend(windows.plan.complete_from(series, horizon));
             }
         }
-        horizons
+        complete_from
     };
-    let horizons = reader.read_table(windows.id.delivery_watermarks(), read_horizons, &now_mono_us)?;
-    Ok(Cow::Owned(Coverage { ready, horizons, feature_horizons: Vec::new() }))
+    let complete_from = reader.read_table(windows.id.delivery_watermarks(), read_horizons, &now_mono_us)?;
+    Ok(Cow::Owned(Coverage { ready, complete_from }))
 }
 
 /// The horizon with this id, if it has ever been raised.

@@ -213,18 +213,46 @@ fn a_replayed_value_that_would_need_a_column_which_a_login_lacks_is_missing() {
         map.write(map.payment(row, PutMode::History, &[("time", at(ms))]));
     }
 
+    // The count shares the series of the sum, but does not need the column.
+    let added = "{ name = 'recent', agg = 'count', over = '5s' }, { name = 'sum', agg = 'sum', of = 'size', over = '5s' },";
     let host = "{ name = 'host', type = 'str' },";
     let file = LOGINS_FILE
-        .replace(host, &format!("{host} {{ name = 'city', type = 'str', nullable = true }},"))
-        .replace(
-            TRIES,
-            &format!("{TRIES} {{ name = 'cities', agg = 'distinct', of = 'city', over = '10s' }},"),
-        );
+        .replace(host, &format!("{host} {{ name = 'size', type = 'i64', nullable = true }},"))
+        .replace(TRIES, &format!("{TRIES} {added}"));
     map.apply(logins(&file));
-    map.apply(payments(&[TIMED, &lookup("own", "logins.user", "card", "'tries', 'cities'")]));
+    map.apply(payments(&[
+        TIMED,
+        &lookup("own", "logins.user", "card", "'sum'"),
+        &lookup("too", "logins.user", "card", "'recent'"),
+    ]));
     assert_eq!(
         map.replay_with_logins(ReplayMode::Fill, None),
-        ["a1 own=true own_tries=1 replayed", "a2 own=true own_cities=0 own_tries=0 replayed"]
+        [
+            "a1 own=true replayed too=true too_recent=1",
+            "a2 own=true own_sum=0 replayed too=true too_recent=0"
+        ]
+    );
+}
+
+#[test]
+fn history_knows_nothing_of_old_logins_that_were_written_live_until_a_recompute() {
+    let mut map = Payments::with_logins(&[TIMED, &by_card()]);
+    map.log_in("a1", -100_000, PutMode::Always);
+    for (row, ms) in [("a1", -101_000), ("a2", -99_000)] {
+        map.write(map.payment(row, PutMode::History, &[("time", at(ms))]));
+    }
+
+    // A live payment with the same old time does see the login.
+    map.wait_until(1);
+    map.pay("a3", &[("time", at(-99_000))]);
+    let earlier = "a1 own=true own_tries=0 replayed";
+    assert_eq!(
+        map.replay_with_logins(ReplayMode::Fill, None),
+        [earlier, "a2 own=true replayed", "a3 own=true own_tries=1"]
+    );
+    assert_eq!(
+        map.replay_with_logins(ReplayMode::Recompute, None)[..2],
+        [earlier, "a2 own=true own_tries=1 replayed"]
     );
 }
 

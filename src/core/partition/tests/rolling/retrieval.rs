@@ -106,3 +106,10 @@ fn only_the_events_of_the_wanted_entities_are_transferred() {
     let of_all = retrieve(&map, &pairs(26).0, usize::MAX, usize::MAX).unwrap();
     assert_eq!((of_one.counts, 26 * of_one.page_bytes), (vec![Some(5)], of_all.page_bytes));
 }
+
+#[test]
+fn a_time_in_the_future_is_rejected_even_if_writes_take_it_for_now() {
+    let map = Payments::of(1, &(rolling(&[COUNT]) + "future = 'now'"));
+    let error = retrieve(&map, &[('a', DAY_MS)], usize::MAX, usize::MAX).err().unwrap();
+    assert!(error.message.contains("in the future"), "{error}");
+}

@@ -9,10 +9,10 @@ use embergrid_client::{
 use serde_json::json;
 
 use crate::{
-    chain::stumps,
-    jobs_failover::over,
+    job_end::over,
     nodes::{Cluster, soon},
     payments::number,
+    stumps::stumps,
 };
 
 const CARDS: i64 = 6;

@@ -1,0 +1,344 @@
+//! Point-in-time retrieval: the features that entities had at given times (protocol rule 67).
+//!
+//! A retrieval is a replay whose reads come from a client, and count as no events. Each *pair* of an entity
+//! and a time is a read in the entity's [stream](Streams). The events of the stored rows are added, and the
+//! stream is folded with the code of the live path. A pair sees the events that were known strictly before its
+//! time.
+//!
+//! An entity may have several *window states* (summaries of its events), as when one counts rows and another
+//! one labels. They share one stream here, so that all features of a pair are computed in the same pass.
+//!
+//! The streams may not fit into memory at once. So the caller repeats these steps for each *pass*:
+//!
+//! 1. [`Retrieval::add_reads`] opens the streams, and returns the query for their events.
+//! 2. The primaries [`scan`] their rows with that, and [`Retrieval::add_page`] takes the results.
+//! 3. [`Retrieval::fold`] computes the features of the pairs in this pass.
+//!
+//! Numbered rules are those of `src/docs/internals/protocol.md`.
+
+mod scan;
+
+use std::{mem, sync::Arc};
+
+use embergrid_base::row::{Column, Kind, Scalar, WindowsName, parse_entity, tuple};
+use embergrid_definitions::{
+    enrich::{Coverage, NamedFeature, NamedWindows},
+    rolling::{Event, Horizons, WindowState},
+};
+use embergrid_types::{Error, Key, KeyRef, Result, Timestamp};
+
+use self::scan::StreamFilter;
+pub use self::scan::{RetrievalPage, RetrievalQuery, RetrievalScan};
+use super::{
+    events::checked_time,
+    streams::{ALL_HASHES, Order, Position, Role, StreamId, Streams},
+    survey::Survey,
+};
+use crate::{
+    job::pace::TimeSlice,
+    partition::{MapView, no_features},
+};
+
+/// The bytes of values at which a batch of results is full.
+const BATCH_BYTES: usize = 256 << 10;
+/// A retrieval fails if it gets less memory than this for its streams, because it would need too many passes.
+const MIN_BUDGET: usize = 1 << 20;
+
+/// What a client asks for.
+#[derive(Debug)]
+pub struct RetrievalRequest {
+    /// The kind of entity; by default the map's own.
+    pub entity: Option<String>,
+    /// The names of the features; all of that entity if it is empty.
+    pub features: Vec<String>,
+    /// Whether events count as known at their event times, and not when they arrived.
+    pub is_history: bool,
+    /// The entity of each pair, as [text](parse_entity).
+    pub entities: Vec<String>,
+    /// The time of each pair, in milliseconds since the Unix epoch.
+    pub times_ms: Vec<i64>,
+}
+
+/// The features of some pairs.
+#[derive(Debug, Default)]
+pub struct RetrievedBatch {
+    /// The indices of the pairs in the request.
+    pub pairs: Vec<u32>,
+    /// The values of each of them, as [tuples](tuple).
+    pub values: Vec<u8>,
+    /// How many of them lack a value because the stored rows do not determine it.
+    pub incomplete: u32,
+}
+
+/// Asks for memory: the streams now take this many bytes in all.
+type Reserve = Box<dyn Fn(usize) -> Result<()> + Send + Sync>;
+
+/// A retrieval in progress.
+pub struct Retrieval {
+    request: RetrievalRequest,
+    view: Arc<MapView>,
+    /// The name and the type of the entity.
+    entity: Column,
+    /// The name of the map's column of event times.
+    time_column: String,
+    /// The window states of the entity that have a wanted feature. Each computes only those features.
+    windows: Vec<NamedWindows>,
+    /// The wanted features, in the order of the result.
+    outputs: Vec<NamedFeature>,
+    /// The query of each pass, apart from its filter.
+    query: RetrievalQuery,
+    /// What the scans have found out about all rows of the map.
+    survey: Survey,
+    streams: Streams,
+    reserve: Reserve,
+    slice: TimeSlice,
+}
+
+impl Retrieval {
+    /// Checks a request at cluster time `now`. The retrieval holds up to `budget` bytes of reads and events at
+    /// a time, or fewer if `reserve` does not grant so many.
+    ///
+    /// # Errors
+    /// `invalid` if the map lacks the entity or a feature, or a feature awaits its backfill.
+    pub fn new(
+        view: &Arc<MapView>,
+        mut request: RetrievalRequest,
+        now: Timestamp,
+        budget: usize,
+        reserve: Reserve,
+    ) -> Result<Self> {
+        let map = &view.map;
+        let plan = view.rolling.as_ref().ok_or_else(|| no_features(view))?;
+        let columns = plan.schema.columns();
+        if request.entities.len() != request.times_ms.len() {
+            return Err(Error::invalid(format!(
+                "the request has {} entities, but {} times",
+                request.entities.len(),
+                request.times_ms.len()
+            )));
+        }
+        for time_ms in &request.times_ms {
+            checked_time(plan, Timestamp(*time_ms), now)?;
+        }
+
+        let entity = match request.entity.take() {
+            Some(entity) => entity,
+            None => columns[plan.schema.affinity().ok_or_else(|| no_features(view))?].name.clone(),
+        };
+        let name = WindowsName { map: map.name.clone(), entity };
+        let (windows, outputs) = select_features(view, &name, &request.features)?;
+
+        let query = RetrievalQuery {
+            schema: plan.schema.id(),
+            ids: windows.iter().map(|windows| windows.id).collect(),
+            level: map.enrichment.ready,
+            is_history: request.is_history,
+            now,
+            map: map.id,
+            filter: StreamFilter::default(),
+        };
+
+        let kind = windows.first().map_or(Kind::Str, |windows| windows.entity_kind);
+        Ok(Retrieval {
+            request,
+            view: view.clone(),
+            entity: Column::new(name.entity, kind),
+            time_column: columns[plan.time].name.clone(),
+            windows,
+            outputs,
+            query,
+            survey: Survey::default(),
+            streams: Streams::new(ALL_HASHES, budget, Order::Knowledge),
+            reserve,
+            slice: TimeSlice::default(),
+        })
+    }
+
+    /// The name and the type of the entity.
+    pub fn entity(&self) -> &Column {
+        &self.entity
+    }
+
+    /// The name of the map's column of event times.
+    pub fn time_column(&self) -> &str {
+        &self.time_column
+    }
+
+    /// The columns of the result.
+    pub fn columns(&self) -> Vec<Column> {
+        self.outputs
+            .iter()
+            .map(|feature| Column::new(feature.name.clone(), feature.kind).nullable())
+            .collect()
+    }
+
+    /// Begins a pass with the reads of its pairs. Returns the query for their events.
+    ///
+    /// # Errors
+    /// `invalid` if an entity is not of its type, and the errors of `reserve`.
+    pub async fn add_reads(&mut self) -> Result<RetrievalQuery> {
+        let count = u32::try_from(self.request.entities.len())
+            .map_err(|_| Error::invalid("the request has too many pairs"))?;
+        for index in 0..count {
+            let text = &self.request.entities[index as usize];
+            let entity = parse_entity(&self.entity.name, self.entity.kind, text)?;
+            let id = StreamId(self.query.map, Key::new(KeyRef::Bytes(&entity), None)?);
+            let time = Timestamp(self.request.times_ms[index as usize]);
+            self.streams.add_outside_read(&id, Position { time, arrival: time.as_micros() }, index);
+
+            self.fit_memory()?;
+            self.slice.spend(0).await;
+        }
+
+        Ok(RetrievalQuery { filter: StreamFilter::of(&self.streams), ..self.query.clone() })
+    }
+
+    /// Whether this pass has any pairs. It loses some to later passes whenever memory runs short.
+    pub fn has_reads(&self) -> bool {
+        self.streams.ids().next().is_some()
+    }
+
+    /// Adds the events of a page.
+    ///
+    /// # Errors
+    /// Those of `reserve`.
+    pub async fn add_page(&mut self, page: RetrievalPage) -> Result<()> {
+        self.survey.merge(page.survey);
+        for event in page.events {
+            self.streams.add_event(&event);
+            self.fit_memory()?;
+            self.slice.spend(0).await;
+        }
+        Ok(())
+    }
+
+    /// Reserves the memory of the streams. While the node lacks it, more of them are left to later passes.
+    fn fit_memory(&mut self) -> Result<()> {
+        loop {
+            let bytes = self.streams.bytes();
+            let Err(error) = (self.reserve)(bytes) else { return Ok(()) };
+            self.streams.set_budget((bytes / 2).max(MIN_BUDGET));
+            if self.streams.bytes() == bytes {
+                return Err(error);
+            }
+        }
+    }
+
+    /// Ends a pass that has all its events, and gives the features of its pairs to `emit`. `horizons` are the
+    /// latest event times among the expired rows. They must have been read after the rows.
+    ///
+    /// # Errors
+    /// `invalid` if the request should have had the option `history`.
+    pub async fn fold<F: Future<Output = ()>>(
+        &mut self,
+        horizons: &Horizons,
+        mut emit: impl FnMut(RetrievedBatch) -> F,
+    ) -> Result<()> {
+        self.check_times_are_known(horizons)?;
+        let coverages: Vec<_> =
+            self.windows.iter().map(|windows| self.survey.coverage(&self.view, windows, horizons)).collect();
+
+        let mut batch = RetrievedBatch::default();
+        for mut stream in self.streams.drain().into_values() {
+            let mut states = vec![Vec::new(); self.windows.len()];
+            stream.sort();
+            for (role, time, _, event) in stream.items() {
+                if let Role::Read(pair) = role {
+                    batch.pairs.push(pair);
+                    self.read(&states, time, &coverages, &mut batch);
+                } else if let Some((&index, packed)) = event.0.split_last() {
+                    let index = usize::from(index);
+                    let layout = &self.windows[index].plan.layout;
+                    states[index] = WindowState(&states[index]).fold(layout, Event(packed));
+                }
+
+                if batch.values.len() >= BATCH_BYTES {
+                    emit(mem::take(&mut batch)).await;
+                }
+                let state_bytes: usize = states.iter().map(Vec::len).sum();
+                self.slice.spend(state_bytes as u64).await;
+            }
+        }
+
+        if !batch.pairs.is_empty() {
+            emit(batch).await;
+        }
+        Ok(())
+    }
+
+    /// Goes on to the pairs that the last pass has left out. Returns whether there may be any.
+    pub fn begin_next_pass(&mut self) -> bool {
+        self.streams.begin_next_range()
+    }
+
+    /// Rejects times at which the map had events by their event times, but the grid knew none of them yet.
+    fn check_times_are_known(&self, horizons: &Horizons) -> Result<()> {
+        if self.request.is_history {
+            return Ok(());
+        }
+        let Some(start) = self.survey.start(self.query.map, horizons) else { return Ok(()) };
+
+        let mut times = self.request.times_ms.iter().copied().map(Timestamp);
+        let Some(time) = times.find(|time| start.hides_events(*time, time.as_micros())) else {
+            return Ok(());
+        };
+        Err(Error::invalid(start.describe(&self.view.map.name, time))
+            .hint("to treat each event as known at its event time, use the option `history=true`"))
+    }
+
+    /// Appends the features at `time` to a batch. `states` and `coverages` have an element for each of the
+    /// windows.
+    fn read(&self, states: &[Vec<u8>], time: Timestamp, coverages: &[Coverage], batch: &mut RetrievedBatch) {
+        let mut features = Vec::with_capacity(states.len());
+        for ((windows, state), coverage) in self.windows.iter().zip(states).zip(coverages) {
+            // No read is too late, because no event counts as known before its event time.
+            features.push(windows.read(Some(state.as_slice()), time, coverage).unwrap_or_default());
+        }
+
+        for output in &self.outputs {
+            let value = features.iter().find_map(|features| features.get(output.column));
+            tuple::push(&mut batch.values, value.unwrap_or(Scalar::Null));
+        }
+
+        let is_incomplete =
+            coverages.iter().any(|coverage| coverage.incomplete_columns(time).next().is_some());
+        batch.incomplete += u32::from(is_incomplete);
+    }
+}
+
+/// Finds the `wanted` features of an entity, or all if none is named, and the window states that have them.
+fn select_features(
+    view: &MapView,
+    name: &WindowsName,
+    wanted: &[String],
+) -> Result<(Vec<NamedWindows>, Vec<NamedFeature>)> {
+    let all = view.map.shape().named_windows(name)?;
+    let mut found: Vec<(usize, &NamedFeature)> = Vec::new();
+    for feature in wanted {
+        if found.iter().any(|(_, earlier)| earlier.name == *feature) {
+            return Err(Error::invalid(format!("the feature `{feature}` is named twice")));
+        }
+        found.push(NamedWindows::find_feature(&all, name, feature)?);
+    }
+    if wanted.is_empty() {
+        for (index, windows) in all.iter().enumerate() {
+            found.extend(windows.features.iter().map(|feature| (index, feature)));
+        }
+    }
+
+    for &(index, feature) in &found {
+        // The rows may still lack computed columns that an added feature of a section reads.
+        let NamedWindows { plan, coverage, .. } = &all[index];
+        if let Some(coverage) = coverage
+            && !plan.columns_of(0..coverage.ready).any(|column| column == feature.column)
+        {
+            return Err(Error::invalid(format!("the feature `{}` awaits its backfill", feature.name))
+                .hint(format!("wait for it with `embergrid job backfill {}`", name.map)));
+        }
+    }
+
+    let features: Vec<NamedFeature> = found.into_iter().map(|(_, feature)| feature.clone()).collect();
+    let selected =
+        all.iter().filter_map(|windows| windows.only(|feature| features.contains(feature))).collect();
+    Ok((selected, features))
+}
