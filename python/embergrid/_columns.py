@@ -40,6 +40,8 @@ BUFFERED = {
     pa.types.is_date: "timestamp",
 }
 ARROW_LISTS = (pa.ListType, pa.LargeListType, pa.FixedSizeListType, pa.ListViewType, pa.LargeListViewType)
+#: An element of a vector holds every integer up to this magnitude.
+EXACT_F32_INTEGER = 2**24
 #: Matches a time that ends with its offset from UTC.
 HAS_OFFSET = r":.*(Z|[+-]\d\d:?\d\d)$"
 BUILTINS = {bool: "bool", int: "i64", float: "f64", str: "str", bytes: "bytes"}
@@ -153,6 +155,20 @@ def feature_kind(column: Column, model_input: str) -> str:
     kind = column.kind()
     integers = [min(column.largest_magnitude(), 2**63 - 1)] if kind == "i64" else []
     return _native.feature_kind([kind] if kind else [], integers, model_input)
+
+
+def vector_kind(column: Column) -> str | None:
+    """The type of vector that holds all lists of integers in a column exactly; None if there is none."""
+    arrays = [value for value in column.objects if is_array(value)] if isinstance(column, ObjectColumn) else []
+    lengths = set(map(len, arrays))
+    if len(lengths) != 1 or 0 in lengths:
+        return None
+    try:
+        is_exact = np.abs(np.array(arrays, np.float64)).max() <= EXACT_F32_INTEGER
+    except TypeError:
+        # An element is `pd.NA`.
+        return None
+    return f"vector<f32,{lengths.pop()}>" if is_exact else None
 
 
 def _localized(times: pa.Array, zone: tzinfo) -> pa.Array:

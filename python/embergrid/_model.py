@@ -11,7 +11,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from . import _advice, _explanation, _native
-from ._columns import Column, ObjectColumn, feature_kind, to_table
+from ._columns import Column, ObjectColumn, feature_kind, to_table, vector_kind
 from ._frames import Frame, listed
 from ._session import Session
 from ._values import Zone
@@ -21,6 +21,7 @@ from .errors import DeniedError, InvalidError, NotFoundError
 EMBEDDING = "embedding"
 #: The name of an output that has the probability of the class in the output `label`.
 CONFIDENCE = "confidence"
+FLOATS = ("f32", "f64")
 #: With more classes than this, a classifier's default is one column with its label.
 MAX_CLASS_COLUMNS = 100
 
@@ -201,6 +202,12 @@ class ModelVersion:
         """The type for each feature's column. A prediction of no rows checks that the model takes them."""
         client = await session.client()
         kinds = {column.name: feature_kind(column, self.features[column.name]) for column in columns}
+
+        # An input takes only one list. Several that are read as floats, such as pixels and counts, become vectors.
+        lists = [each for each in columns if kinds[each.name] == "list<i64>" and self.features[each.name] in FLOATS]
+        if len(lists) > 1:
+            kinds |= {each.name: kind for each in lists if (kind := vector_kind(each))}
+
         while True:
             try:
                 # Binding a model does not require the grant to predict with it.

@@ -160,7 +160,28 @@ def test_a_model_reads_a_list_of_ids(grid, name):
     model = Ridge().fit(seen, (seen % 2).sum(axis=1))
     grid.deploy(name, model, sample=sample, alias="live")
 
-    users = grid.score_on_write(name, key="id", model=f"{name}@live", sample=sample.reset_index(names="id"), deadline=60)
+    users = grid.score_on_write(
+        name, key="id", model=f"{name}@live", sample=sample.reset_index(names="id"), deadline=60
+    )
     assert types(grid, name) == {"seen": "list<i64>"}
     for scores in users.put_all(sample.reset_index(names="id")), grid.predict(name, sample):
         np.testing.assert_allclose(scores[name], model.predict(seen), atol=1e-5)
+
+
+def test_several_lists_that_a_model_reads_as_floats_are_vectors_unless_that_rounds_them(grid, name):
+    random = np.random.default_rng(0)
+    arrays = {"pixels": random.integers(0, 256, (50, 4)), "counts": random.integers(0, 9, (50, 2))}
+    arrays["seen"] = 2**24 + random.integers(0, 8, (50, 3))
+    sample = pd.DataFrame({column: array.tolist() for column, array in arrays.items()})
+    matrix = np.hstack(list(arrays.values()))
+    model = Ridge().fit(matrix, (matrix % 2).sum(axis=1))
+    grid.deploy(name, model, sample=sample, alias="live")
+
+    rows = sample.reset_index(names="id")
+    images = grid.score_on_write(name, key="id", model=f"{name}@live", sample=rows, deadline=60)
+    assert types(grid, name) == {"pixels": "vector<f32,4>", "counts": "vector<f32,2>", "seen": "list<i64>"}
+    for scores in images.put_all(rows), grid.predict(name, sample):
+        np.testing.assert_allclose(scores[name], model.predict(matrix), atol=1e-5)
+
+    with pytest.raises(embergrid.InvalidError, match=r"both lists.*declare the others as `vector<f32,N>`"):
+        grid.predict(name, sample.assign(counts=[[2**24 + 1, 0]] * 50))

@@ -256,6 +256,9 @@ def test_the_command_reads_and_writes_each_format(payments, address, tmp_path):
             shops = found["shops"].to_list()[0]
             assert (json.loads(shops) if target == "csv" else shops) == ["a", "b"]
 
+    # `--at` would ignore the zone.
+    assert "--timezone" in command(address, payments.name, "7", "--timezone", "Asia/Tokyo").stderr
+
     local = (START + 2 * HOUR).tz_convert("Asia/Tokyo").tz_localize(None)
     text = f"who,time,n\n7,{local},x\n"
     options = [payments.name, "--from", "-", "--entity-column", "who", "--features", "n"]

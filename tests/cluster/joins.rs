@@ -215,7 +215,7 @@ async fn features_are_columns_in_every_clause() {
         (format!("SELECT clicks.is_new {FROM}").into(), "there is no joined feature `is_new`"),
         (format!("SELECT items.views_1h {FROM}").into(), "there is no column `views_1h`"),
         (format!("SELECT views_1h, count(*) {FROM}").into(), "neither grouped nor aggregated"),
-        (format!("SELECT 1 {FROM} ON id = item").into(), "found `ON`"),
+        (format!("SELECT 1 {FROM} ON id = item").into(), "has no condition"),
         (format!("SELECT 1 FROM items {nine_joins}").into(), "at most 8 joins"),
         ("SELECT 1 FROM items JOIN windows(clicks.item)".into(), "expected the name of windows"),
         ("SELECT 1 FROM items JOIN windows('clicks.user')".into(), "it has `clicks.item`, `clicks.tag`"),

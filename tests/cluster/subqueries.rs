@@ -82,7 +82,10 @@ async fn a_model_scores_only_the_rows_and_reads_only_the_columns_of_the_subquery
     let of_outer = format!("(SELECT {small} AS mean_area, * {smallest}) WHERE {risk} > 0.5");
     let inner_risk = risk.replace(')', &format!(", mean_area => {small})"));
     let of_inner = format!("(SELECT id, {inner_risk} AS risk {smallest}) WHERE risk > 0.5");
-    for source in [&of_outer, &of_inner] {
+    let guarded = format!(
+        "(SELECT {small} AS mean_area, * FROM screening LIMIT 40) WHERE {risk} > 0.5 AND mean_area IS NOT NULL"
+    );
+    for source in [&of_outer, &of_inner, &guarded] {
         let scored = client.sql(format!("SELECT id FROM {source} ORDER BY id")).await.unwrap();
         assert_eq!(scored.models(), ["breast-cancer@1"]);
         assert_eq!(scored.all::<Value>().await.unwrap(), stored);

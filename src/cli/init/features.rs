@@ -21,6 +21,9 @@ pub(super) struct Features {
     pub(super) inputs: Vec<Input>,
     /// The feature that is the key of the rows, if the model reads it.
     pub(super) key: Option<String>,
+    /// The columns of lists that share an input of floats with another. An input takes only one list, so these
+    /// become vectors if they can.
+    crowded_lists: Vec<String>,
 }
 
 /// One input tensor of the model, and the columns that fill it.
@@ -103,7 +106,8 @@ impl Features {
 
         let key = table.key.name();
         let reads_key = inputs.iter().any(|input| input.columns.iter().any(|column| column == key));
-        Ok(Features { inputs, key: reads_key.then(|| key.to_owned()) })
+        let crowded_lists = inputs.iter().flat_map(|input| input.crowded_lists(table)).collect();
+        Ok(Features { inputs, key: reads_key.then(|| key.to_owned()), crowded_lists })
     }
 
     /// Rejects any fraction for an integer input if the map already stores the column as floats: it would be
@@ -122,6 +126,11 @@ impl Features {
             return if column.is_epoch { Kind::Timestamp } else { column.kind() };
         };
 
+        if self.crowded_lists.contains(&column.name)
+            && let Some(vector) = column.exact_vector()
+        {
+            return vector;
+        }
         if column.vector_len.is_some() && !matches!(input.kind, ElementKind::Str | ElementKind::Bytes) {
             return column.kind();
         }
@@ -190,6 +199,18 @@ impl Features {
 }
 
 impl Input {
+    /// Its columns of lists, if it takes floats and has more than one.
+    fn crowded_lists(&self, table: &Table) -> Vec<String> {
+        let is_own_list = |column: &&ColumnStats| {
+            matches!(column.kind(), Kind::List(_)) && self.columns.contains(&column.name)
+        };
+        let lists =
+            Vec::from_iter(table.columns.iter().filter(is_own_list).map(|column| column.name.clone()));
+
+        let takes_floats = matches!(self.kind.column_kind(), Kind::F32 | Kind::F64);
+        if takes_floats && lists.len() > 1 { lists } else { Vec::new() }
+    }
+
     pub(super) fn new(port: &Port, kind: ElementKind, columns: &[&ColumnStats], found: Found) -> Self {
         let is_float = matches!(kind, ElementKind::F32 | ElementKind::F64);
         let has_nulls = columns.iter().any(|column| column.empty > 0);

@@ -70,6 +70,8 @@ pub(super) struct ColumnStats {
     pub(super) vector_len: Option<u32>,
     /// The types of the elements, while all cells are JSON arrays.
     elements: Option<Observed>,
+    /// Whether a vector might round an element of one of these arrays.
+    has_large_elements: bool,
     /// The hashes of a key candidate's values; `None` after the first duplicate.
     distinct: Option<HashSet<u64>>,
 }
@@ -297,6 +299,7 @@ impl ColumnStats {
             first_text: None,
             vector_len: None,
             elements: Some(Observed::default()),
+            has_large_elements: false,
             distinct: may_be_key.then(HashSet::new),
         }
     }
@@ -363,10 +366,18 @@ impl ColumnStats {
         let len = u32::try_from(array.len()).ok().filter(|len| *len > 0 && is_numeric);
         self.vector_len = if self.filled == 0 || self.vector_len == len { len } else { None };
 
+        let is_large = |integer: i64| integer.unsigned_abs() > 1 << f32::MANTISSA_DIGITS;
+        self.has_large_elements |= array.iter().filter_map(Value::as_i64).any(is_large);
+
         match kinds {
             Some(kinds) => kinds.into_iter().for_each(|kind| elements.add(kind)),
             None => self.elements = None,
         }
+    }
+
+    /// The type of vector that holds all its arrays without rounding an integer, if there is one.
+    pub(super) fn exact_vector(&self) -> Option<Kind> {
+        self.vector_len.filter(|_| !self.has_large_elements).map(Kind::Vector)
     }
 
     fn holds_times(&self, unit: TimeUnit) -> bool {

@@ -426,6 +426,17 @@ fn a_named_column_of_vectors_fills_several_elements() {
 }
 
 #[test]
+fn several_lists_in_an_input_of_floats_are_vectors_unless_that_rounds_them() {
+    let table = table("id,pixels,seen,counts\n1,\"[0,255]\",[16777217],\"[1,2]\"\n", None);
+    let columns = names(&["pixels", "seen", "counts"]);
+    let ports = [port("x", DType::F32, 3), port("y", DType::F32, 2)];
+    let features =
+        Features::find(&table, &ports, Trained { columns: &columns, ..Trained::default() }).unwrap();
+    let kinds = [0, 1, 2].map(|at| features.kind_of(&table.columns[at]).to_string());
+    assert_eq!(kinds, ["vector<f32,2>", "list<i64>", "list<i64>"]);
+}
+
+#[test]
 fn arrays_are_lists_or_vectors_by_their_elements() {
     let rows = r#"id,ids,tags,embedding,ragged,holes,note
 1,"[108775015,2]","[""a""]","[1,2]",[0.5],"[1,null]",[1]

@@ -24,7 +24,7 @@ pub(super) struct Features {
     /// The map's name.
     map: String,
     /// The entity, such as a card id.
-    #[arg(allow_hyphen_values = true, required_unless_present = "from")]
+    #[arg(allow_hyphen_values = true, required_unless_present = "from", conflicts_with = "DialectArgs")]
     value: Option<String>,
     /// The kind of entity, such as `merchant` [default: the affinity column].
     #[arg(long)]

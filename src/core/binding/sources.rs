@@ -98,8 +98,10 @@ pub(super) fn size_list(features: &mut [FeaturePlan], width: usize) -> Result<()
     });
     let Some((name, len)) = lists.next() else { return Ok(()) };
     if let Some((other, _)) = lists.next() {
-        return Err(Error::invalid(format!("the features `{name}` and `{other}` are both lists"))
-            .hint("a list fills the elements that the other features leave, so an input can have only one"));
+        return Err(Error::invalid(format!("the features `{name}` and `{other}` are both lists")).hint(
+            "a list fills the elements that the other features leave, so an input can have only one: declare \
+             the others as `vector<f32,N>`, or give each an input of its own",
+        ));
     }
 
     // If the others leave nothing, the input is too narrow, which the caller reports.

@@ -41,10 +41,13 @@ pub fn explain(
 fn steps_on_rows(plan: &Plan) -> Vec<Step> {
     let select = plan.select();
     let mut steps = Vec::new();
+
+    // All parts of a condition have its whole text, which only the last of them shows.
+    let before_models = select.scored_filter.as_ref().map(|_| "the terms that read no prediction");
+    let before_join = select.joined_filter.as_ref().map(|_| "the terms that read only stored columns");
+
     if let Some(filter) = &select.filter {
-        let is_whole = select.joined_filter.is_none();
-        let detail = if is_whole { filter.text() } else { "the terms that read only stored columns" };
-        steps.push(("filter", detail.to_owned()));
+        steps.push(("filter", before_join.or(before_models).unwrap_or(filter.text()).to_owned()));
     }
     for windows in plan.join().into_iter().flat_map(Join::windows) {
         let features: Vec<_> = windows.features().map(|feature| feature.name.as_str()).collect();
@@ -53,7 +56,7 @@ fn steps_on_rows(plan: &Plan) -> Vec<Step> {
         }
     }
     if let Some(filter) = &select.joined_filter {
-        steps.push(("filter", filter.text().to_owned()));
+        steps.push(("filter", before_models.unwrap_or(filter.text()).to_owned()));
     }
     for predictor in plan.predictors() {
         steps.push(("predict", format!("{}@{}", predictor.version.name, predictor.version.version)));

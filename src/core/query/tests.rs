@@ -297,6 +297,11 @@ fn unsupported_sql_is_rejected() {
         ("alter table m add column y int", "`embergrid apply`"),
         ("SELECT id, FROM m", "expected an expression, found `FROM`"),
         ("SELECT * FROM m a LEFT JOIN o b ON a.id = b.id", "joins of maps are not supported at column 24"),
+        (
+            "SELECT * FROM m LEFT JOIN windows('o.x') ON x = id",
+            "a join of windows has no condition at column 42",
+        ),
+        ("SELECT * FROM m INNER JOIN windows('o.x') w USING (x)", "the entity that is its key"),
         ("SELECT * FROM m, o", "grid.duckdb()"),
         ("SELECT * FROM m WHERE id IN (SELECT id FROM m)", "subqueries"),
         ("SELECT id FROM m UNION SELECT id FROM m", "unions"),

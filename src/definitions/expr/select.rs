@@ -22,8 +22,8 @@ pub struct Select {
     pub filter: Option<Predicate>,
     /// With joined features, the other terms of `WHERE`.
     pub joined_filter: Option<Predicate>,
-    /// The `WHERE` of a statement over a subquery, if it reads a prediction. It is tested after the models
-    /// have run, and `filter` has only the subquery's condition.
+    /// In a statement over a subquery, the terms of `WHERE` that read a prediction. They are tested after the
+    /// models have run, and the other filters lack them.
     pub scored_filter: Option<Predicate>,
     /// Present with `GROUP BY`, `HAVING`, `DISTINCT` or an aggregate.
     pub grouping: Option<Grouping>,

@@ -338,7 +338,7 @@ impl Clauses<'_> {
     /// these follow.
     fn joins(&mut self, subquery: Option<&ParsedSelect>) -> Result<Vec<ParsedJoin>> {
         let mut joins = subquery.map(|subquery| subquery.joins.clone()).unwrap_or_default();
-        while self.accept("JOIN") {
+        while self.accept_join()? {
             self.expect("windows")?;
             let [Token::LParen, Token::SingleQuotedString(name), Token::RParen] = self.parser.peek_tokens()
             else {
@@ -351,12 +351,29 @@ impl Clauses<'_> {
             let windows: WindowsName = name.parse()?;
             let qualifier = self.alias("a name for the windows")?.unwrap_or_else(|| windows.map.clone());
             joins.push(ParsedJoin { windows, qualifier, follows_subquery: subquery.is_some() });
+
+            if is_word(self.peek(), "ON") || is_word(self.peek(), "USING") {
+                let at = position(self.parser.peek_token_ref().span.start);
+                return Err(Error::invalid(format!("a join of windows has no condition{at}"))
+                    .hint("leave it out: each row gets the windows of the entity that is its key"));
+            }
         }
 
         if joins.len() > MAX_JOINS {
             return Err(Error::invalid(format!("a query has at most {MAX_JOINS} joins")));
         }
         Ok(joins)
+    }
+
+    /// `[[INNER | LEFT [OUTER]] JOIN]`. All mean the same, because every key has windows, if only empty ones.
+    fn accept_join(&mut self) -> Result<bool> {
+        if self.accept("LEFT") {
+            self.accept("OUTER");
+        } else if !self.accept("INNER") {
+            return Ok(self.accept("JOIN"));
+        }
+        self.expect("JOIN")?;
+        Ok(true)
     }
 
     /// `[GROUP BY ALL | GROUP BY term, ..]`.

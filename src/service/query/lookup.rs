@@ -19,6 +19,7 @@ use futures_util::{TryFutureExt, future::try_join_all};
 use serde::{Deserialize, Serialize};
 
 use super::{
+    page::altered,
     sql::RowLookup,
     windows::{PinnedWindows, is_current},
 };
@@ -142,9 +143,7 @@ impl ReadColumns {
         })?;
 
         if !is_current(&windows, &grid.newest_view()) {
-            return Err(
-                Error::unavailable("the map was altered while it was read").hint("run the query again")
-            );
+            return Err(altered());
         }
         Ok(if bytes > self.max_bytes { ColumnValues::TooLong(bytes) } else { ColumnValues::Found(values) })
     }

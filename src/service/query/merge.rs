@@ -7,7 +7,7 @@
 //! A statement over a subquery has two phases. The rows of the first are keys, which stay here. When all are
 //! known, the same [`DistributedScan`] runs the outer statement on the rows with these keys.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use embergrid_control::task_error;
@@ -16,12 +16,12 @@ use embergrid_core::{
     query::{Batch, Merger, Plan},
 };
 use embergrid_node::runtime::Grid;
-use embergrid_types::{Error, Key, Result};
+use embergrid_types::{Key, Result};
 use futures_util::{
     StreamExt, TryStreamExt,
     stream::{BoxStream, empty},
 };
-use tokio::{sync::mpsc, task::spawn_blocking, time::timeout};
+use tokio::{sync::mpsc, task::spawn_blocking};
 
 use super::{
     distributed::DistributedScan,
@@ -37,10 +37,6 @@ use crate::{
     service::Service,
     stream::{self, fault},
 };
-
-/// The longest time for which groups and sorted rows wait for a client that does not read. Other queries need
-/// the memory.
-const MAX_STALL: Duration = Duration::from_secs(60);
 
 /// Runs a scan until its first rows are known. Returns those, and the others.
 ///
@@ -139,10 +135,7 @@ impl Merge {
                 continue;
             }
 
-            timeout(MAX_STALL, send(client, batch)).await.map_err(|_| {
-                Error::deadline(format!("the client has read no rows of the result for {MAX_STALL:?}"))
-                    .hint("groups and sorted rows hold memory of the node: read them without long pauses")
-            })?;
+            task::unless_stalled(send(client, batch)).await?;
         }
         Ok(())
     }

@@ -199,8 +199,8 @@ pub(super) async fn read<S: Scanner>(
     Ok((page, reader.progress(truncated_after)?))
 }
 
-/// The error for a page that was read with an outdated definition. The retry compiles the scan again.
-fn altered() -> Error {
+/// The error for rows or windows that were read with an outdated definition. The retry compiles them again.
+pub(super) fn altered() -> Error {
     Error::unavailable("the map was altered while it was read").hint("run the query again")
 }
 

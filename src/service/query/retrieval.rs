@@ -138,8 +138,7 @@ async fn run_passes(
 
             let send = |RetrievedBatch { pairs, values, incomplete }| {
                 let reply = Reply { pairs, values: values.into(), incomplete, ..Reply::default() };
-                // If the client has gone, the task is about to be dropped.
-                replies.send(reply).map(drop)
+                task::unless_stalled(replies.send(reply))
             };
             scan.running().unless_cancelled(retrieval.fold(&horizons, send)).await?;
         }

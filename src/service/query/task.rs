@@ -11,6 +11,10 @@ use tokio::{sync::mpsc, time::timeout};
 use super::running::Running;
 use crate::{access::Caller, flow_control::limits::Limits};
 
+/// The longest time for which a result that is held in memory waits for a client that does not read. Other
+/// queries need the memory.
+const MAX_STALL: Duration = Duration::from_secs(60);
+
 /// The task's end of the stream.
 pub(super) struct QueryClient<T> {
     pub(super) pages: mpsc::Sender<T>,
@@ -62,6 +66,15 @@ where
             Some(page) => Ok(Some((page, (received, task)))),
             None => task.await.map_err(|error| task_error("the query has failed", &error))?.map(|()| None),
         }
+    })
+}
+
+/// Awaits the `sending` of a page, for a query that holds groups, sorted rows or events meanwhile. Its outcome is
+/// ignored, because the task sees by itself that the client has gone.
+pub(super) async fn unless_stalled(sending: impl Future) -> Result<()> {
+    timeout(MAX_STALL, sending).await.map(drop).map_err(|_| {
+        Error::deadline(format!("the client has read no rows of the result for {MAX_STALL:?}"))
+            .hint("this result holds memory of the node: read it without long pauses")
     })
 }
 

@@ -22,6 +22,7 @@ fn routes(openapi: &Value) -> BTreeMap<String, String> {
                 _ if !segment.starts_with('{') => segment,
                 "{kind}" => "map",
                 "{key}" | "{version}" | "{job}" => "1",
+                "{map}" if operation["operationId"] == "post_features" => "visits",
                 "{map}" | "{name}" if method != "delete" => "notes",
                 "{model}" if method != "delete" => "digits",
                 _ => "unknown",
@@ -70,6 +71,7 @@ async fn flood(small: &SmallNode, line: &str, row: &table::Row) -> Vec<Response<
 async fn no_route_and_no_method_fills_the_node() {
     let small = SmallNode::start().await;
     small.client.deploy_processor("idle", module(""), None).await.unwrap();
+    small.ask("POST /v1/apply", None, table::VISITS).await.unwrap();
     let mut lines = routes(&small.node.get("/openapi.json").parse().unwrap());
     lines.extend(methods());
     let rows = table::rows(small.client.map("notes").await.unwrap().description().id.0);

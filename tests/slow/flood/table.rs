@@ -15,6 +15,18 @@ use serde_json::{Value, json};
 
 use crate::small_node::{Payload, ROWS, module};
 
+/// A map whose only feature takes 16 KB for each pair of a retrieval.
+pub(super) const VISITS: &str = "
+    [map.visits]
+    key = { name = 'id', type = 'i64' }
+    columns = [{ name = 'user', type = 'i64' }, { name = 'time', type = 'timestamp' }, { name = 'x', type = 'f32' }]
+    [map.visits.rolling]
+    entity = 'user'
+    time = 'time'
+    keep = 4000
+    features = [{ name = 'xs', agg = 'sequence', of = 'x', n = 4000, pad = 0, over = '1h' }]
+";
+
 /// The calls that get a long body of padding. They ignore it, or reject it after they have read it.
 const PADDED: &str = "
     get_live get_ready get_safe_to_stop get_started get_metrics get_openapi get_authentication post_login get_bindings
@@ -23,7 +35,6 @@ const PADDED: &str = "
     post_version get_resources put_resource get_server get_server_live get_server_ready get_all_statistics
     get_model_metadata get_model_config get_model_ready get_model_statistics get_version_metadata
     get_version_config get_version_ready get_version_statistics post_index post_load post_unload Grid/Remove
-    post_features Grid/RetrieveFeatures
     Grid/GetFeatures Grid/Size Grid/Forget Grid/Predict Grid/Explain Grid/ExplainRow Grid/WatchTopology
     get_model_file Admin/Fetch
     Admin/DescribeMap Admin/Restore GRPCInferenceService/ServerLive GRPCInferenceService/ServerReady
@@ -88,6 +99,13 @@ fn amplifying(notes: u32) -> Vec<(&'static str, Payload)> {
     let session = |frame: ClientFrame| {
         Payload::Unfinished(vec![hello.encode_to_vec().into(), frame.encode_to_vec().into()])
     };
+    let time_ms = 1_700_000_000_000_i64;
+    let pairs = v1::RetrieveFeaturesRequest {
+        map: "visits".to_owned(),
+        entities: vec!["1".to_owned(); 100],
+        times_ms: vec![time_ms; 100],
+        ..Default::default()
+    };
     let empty = || Payload::Text(String::new());
     vec![
         // A sort takes its memory before it answers.
@@ -100,6 +118,8 @@ fn amplifying(notes: u32) -> Vec<(&'static str, Payload)> {
         ("get_rows", empty()),
         ("get_events", empty()),
         ("post_sql", text(json!({ "statement": statement() }))),
+        ("post_features", text(json!(vec![(1, time_ms); 100]))),
+        ("Grid/RetrieveFeatures", message(pairs)),
         ("post_batch_get", text(json!(all))),
         ("put_ttl", text(json!({ "ttl_ms": 3_600_000 }))),
         ("post_execute", text(json!({ "update": update() }))),

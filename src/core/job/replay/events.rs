@@ -48,13 +48,10 @@ const PAGE_STEPS: u64 = 16 * SLICE_STEPS;
 /// `invalid` if the time is invalid or in the future. A row that was written before the map had `[rolling]`
 /// was never checked for that, and then counts as no event.
 pub(in crate::job) fn event_time(plan: &Plan, row: RowRef<'_>, now: Timestamp) -> Result<Timestamp> {
-    checked_time(plan, plan.stated_time(row), now)
-}
+    let stated = plan.stated_time(row);
 
-/// Returns the time of a stored row or a retrieved pair, unless it is invalid or in the future.
-pub(super) fn checked_time(plan: &Plan, stated: Timestamp, now: Timestamp) -> Result<Timestamp> {
-    // With `future = "now"`, a live write in the future would count at the present time instead. These cannot,
-    // so they are rejected then too.
+    // With `future = "now"`, a live write in the future would count at the present time instead. A stored row
+    // cannot, so it is rejected then too.
     if plan.event_time(stated, now)? != stated {
         let column = &plan.schema.columns()[plan.time].name;
         return Err(Error::invalid(format!("`{column}` is {stated}, in the future")));

@@ -126,10 +126,19 @@ impl Compiler<'_> {
             Some(Parameter::List(values)) if !is_of_lists => {
                 values.iter().map(|value| self.element(value)).collect::<Result<_>>()?
             }
+            // The same holds for the elements of `[..]`, which by themselves might be a vector.
+            _ if !is_of_lists && let Expr::Array(array) = item => {
+                array.elem.iter().map(|element| self.expr(element, depth)).collect::<Result<_>>()?
+            }
             _ => match self.expr(item, depth)? {
                 value if is_of_lists => vec![value],
                 (Node::Constant(Value::List(bytes)), _) => self.elements(ListRef::trusted(&bytes))?,
                 (node, Type::List(kind)) => return list::contains(operand, node, kind, negated),
+                // In DuckDB, `'phone' IN title` searches the text. Here it would silently test for equality.
+                (node, Type::Str) if !matches!(node, Node::Constant(_)) => {
+                    return Err(Error::invalid(format!("IN takes a list, not a text{}", at(item)))
+                        .hint("write `a = b`, or `POSITION(part IN text) > 0` to search a text"));
+                }
                 value => vec![value],
             },
         };

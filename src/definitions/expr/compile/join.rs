@@ -8,7 +8,7 @@ use embergrid_types::{Error, Result, nearest, shown_name};
 use sqlparser::ast::Ident;
 
 use super::{Compiler, StatementState, Typed};
-use crate::expr::{Expr, JoinedFeature, Predicate, node::Node, parse::position, value::Type};
+use crate::expr::{JoinedFeature, Predicate, node::Node, parse::position, value::Type};
 
 impl<'a> StatementState<'a> {
     /// The features that one `SELECT` sees, with their indices: those of the joins that follow a subquery, or
@@ -42,8 +42,8 @@ impl Compiler<'_> {
         }
     }
 
-    /// Resolves a name among the columns of the map or the subquery, and the joined features. With a `qualifier`, it searches
-    /// only the map or the joins that have that name.
+    /// Resolves a name among the columns of the map or the subquery, and the joined features. With a
+    /// `qualifier`, it searches only the map or the joins that have that name.
     pub(super) fn joined_name(
         &self,
         statement: &StatementState<'_>,
@@ -106,39 +106,15 @@ impl Compiler<'_> {
             || column.is_some_and(|column| Some(column.since()) <= statement.context.began_under)
     }
 
-    /// Divides the terms of a `WHERE` that `AND` connects. Returns first those that the stored row decides
-    /// alone, which spare the rows that fail them the join, and then the others.
+    /// Splits a `WHERE` into the terms that the stored row decides alone, which spare the rows that fail them
+    /// the join, and the others.
     pub(super) fn split_at_join(&self, condition: &Predicate) -> (Option<Predicate>, Option<Predicate>) {
         let stored_columns = self.stored_columns();
-        let is_added = |node: &Node| match node {
+        self.split_condition(condition, |node| match node {
             Node::Column(column) => *column >= stored_columns,
             Node::Attached(_) => true,
             _ => false,
-        };
-
-        let mut before = Vec::new();
-        let mut after = Vec::new();
-        let mut unvisited = vec![condition.0.node()];
-        while let Some(term) = unvisited.pop() {
-            match term {
-                Node::And(terms) => unvisited.extend(terms.iter().rev()),
-                _ if term.any(is_added) => after.push(term.clone()),
-                _ => before.push(term.clone()),
-            }
-        }
-
-        // Both parts keep the whole text, which their errors quote.
-        let conjunction = |terms: Vec<Node>| {
-            if terms.is_empty() {
-                return None;
-            }
-            Some(Predicate(Expr::new(
-                condition.text().into(),
-                (Node::And(terms), Type::Bool),
-                self.schema_id(),
-            )))
-        };
-        (conjunction(before), conjunction(after))
+        })
     }
 
     fn stored_columns(&self) -> usize {

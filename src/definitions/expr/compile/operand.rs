@@ -410,6 +410,8 @@ fn unknown(name: &str, position: &str, in_statement: bool) -> Error {
         _ if in_statement && name.contains("distinct") => error.hint("write `count(DISTINCT x)`"),
         _ if name == "from_unixtime" => error.hint("write `to_timestamp(seconds)`"),
         _ if name == "rand" => error.hint("write `random()`"),
+        _ if matches!(name, "list_contains" | "array_contains") => error.hint("write `x IN list`"),
+        _ if matches!(name, "array_length" | "cardinality") => error.hint("write `len(list)`"),
         _ if name == "to_char" => error.hint("write `strftime(time, '%Y-%m-%d')`"),
         _ if name == "position" => error.hint("write `POSITION(part IN text)`"),
         _ if name.ends_with("cosine_similarity") => error.hint("write `1 - cosine_distance(a, b)`"),

@@ -511,6 +511,35 @@ impl Compiler<'_> {
         Ok(Some(condition))
     }
 
+    /// Divides the terms of a condition that `AND` connects. Returns first those without a node that `is_late`,
+    /// which can be tested before the values of such nodes are known, and then the others.
+    pub(super) fn split_condition(
+        &self,
+        condition: &Predicate,
+        is_late: impl Fn(&Node) -> bool,
+    ) -> (Option<Predicate>, Option<Predicate>) {
+        let mut early = Vec::new();
+        let mut late = Vec::new();
+        let mut unvisited = vec![condition.0.node()];
+        while let Some(term) = unvisited.pop() {
+            match term {
+                Node::And(terms) => unvisited.extend(terms.iter().rev()),
+                _ if term.any(&is_late) => late.push(term.clone()),
+                _ => early.push(term.clone()),
+            }
+        }
+
+        // Both parts keep the whole text, which their errors quote.
+        let conjunction = |terms: Vec<Node>| {
+            if terms.is_empty() {
+                return None;
+            }
+            let typed = (Node::And(terms), Type::Bool);
+            Some(Predicate(Expr::new(condition.text().into(), typed, self.schema_id())))
+        };
+        (conjunction(early), conjunction(late))
+    }
+
     /// The value of `LIMIT` or `OFFSET`.
     fn row_count(&self, term: Option<&Term>, clause: &str) -> Result<Option<u64>> {
         let Some(term) = term else { return Ok(None) };

@@ -148,7 +148,8 @@ impl<'a> Compiler<'a> {
     /// Compiles the subquery's `WHERE`, and then the outer statement's.
     ///
     /// Unlike any other `WHERE`, the outer one may read predictions, because the subquery has limited the
-    /// rows to score.
+    /// rows to score. Its other terms still come first, so that `x IS NOT NULL AND predict(..) > 0.5` keeps a
+    /// null from the model.
     pub(super) fn subquery_filters(
         &self,
         subquery: &Subquery<'_>,
@@ -159,19 +160,21 @@ impl<'a> Compiler<'a> {
         let Some(outer) = outer else { return Ok(Filters { before_models: inner, after_models: None }) };
 
         let outer = Predicate::new(self.term(outer)?)?;
-        if state.predictions() > 0 {
-            return Ok(Filters { before_models: inner, after_models: Some(outer) });
-        }
-
-        let both = match inner {
-            Some(Predicate(inner)) => {
-                let text = format!("({}) AND ({})", inner.text(), outer.text());
-                let node = Node::And(vec![inner.node().clone(), outer.0.node().clone()]);
-                Predicate(Expr::new(text.into(), (node, Type::Bool), self.schema_id()))
-            }
-            None => outer,
+        let (outer, after_models) = if state.predictions() > 0 {
+            self.split_condition(&outer, |node| matches!(node, Node::Attached(_)))
+        } else {
+            (Some(outer), None)
         };
-        Ok(Filters { before_models: Some(both), after_models: None })
+
+        let before_models = match (inner, outer) {
+            (Some(Predicate(inner)), Some(Predicate(outer))) => {
+                let text = format!("({}) AND ({})", inner.text(), outer.text());
+                let node = Node::And(vec![inner.node().clone(), outer.node().clone()]);
+                Some(Predicate(Expr::new(text.into(), (node, Type::Bool), self.schema_id())))
+            }
+            (inner, outer) => inner.or(outer),
+        };
+        Ok(Filters { before_models, after_models })
     }
 
     /// Compiles the subquery's `ORDER BY`, for an outer statement that has none. `aliases` are the subquery's.

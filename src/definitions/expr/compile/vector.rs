@@ -2,7 +2,7 @@
 //! length of a vector is part of its type, so mismatched lengths are found at compile time. Lists share the
 //! syntax of literals and subscripts.
 
-use embergrid_base::row::VectorRef;
+use embergrid_base::row::{ListKind, VectorRef};
 use embergrid_types::{Error, Result};
 use sqlparser::ast::{AccessExpr, Expr, Subscript};
 
@@ -92,8 +92,16 @@ pub(super) fn distance(
         (Type::Vector(_) | Type::Null, Type::Vector(_) | Type::Null) => {
             Ok(Function::Vector(VectorFunction::Distance(distance)).of([a, b], Type::Float))
         }
+        // Embeddings that are quantized to integers are inferred to be lists.
+        _ if is_column_of_integers(&a, a_type) || is_column_of_integers(&b, b_type) => {
+            Err(format!("two vectors (declare the column as `vector<f32,N>`), not {a_type} and {b_type}"))
+        }
         _ => Err(format!("two vectors, not {a_type} and {b_type}")),
     }
+}
+
+fn is_column_of_integers(node: &Node, value_type: Type) -> bool {
+    matches!((node, value_type), (Node::Column(_), Type::List(ListKind::I64)))
 }
 
 fn is_constant_with_nan(node: &Node) -> bool {

@@ -20,7 +20,7 @@ mod scan;
 
 use std::{mem, sync::Arc};
 
-use embergrid_base::row::{Column, Kind, Scalar, WindowsName, parse_entity, tuple};
+use embergrid_base::row::{Column, Kind, Scalar, WindowsName, enrichment::is_future, parse_entity, tuple};
 use embergrid_definitions::{
     enrich::{Coverage, NamedFeature, NamedWindows},
     rolling::{Event, Horizons, WindowState},
@@ -30,7 +30,6 @@ use embergrid_types::{Error, Key, KeyRef, Result, Timestamp};
 use self::scan::StreamFilter;
 pub use self::scan::{RetrievalPage, RetrievalQuery, RetrievalScan};
 use super::{
-    events::checked_time,
     streams::{ALL_HASHES, Order, Position, Role, StreamId, Streams},
     survey::Survey,
 };
@@ -99,7 +98,8 @@ impl Retrieval {
     /// a time, or fewer if `reserve` does not grant so many.
     ///
     /// # Errors
-    /// `invalid` if the map lacks the entity or a feature, or a feature awaits its backfill.
+    /// `invalid` if the map lacks the entity or a feature, a feature awaits its backfill, or a time is in
+    /// the future.
     pub fn new(
         view: &Arc<MapView>,
         mut request: RetrievalRequest,
@@ -117,8 +117,8 @@ impl Retrieval {
                 request.times_ms.len()
             )));
         }
-        for time_ms in &request.times_ms {
-            checked_time(plan, Timestamp(*time_ms), now)?;
+        for &time_ms in &request.times_ms {
+            check_time(Timestamp(time_ms), now)?;
         }
 
         let entity = match request.entity.take() {
@@ -228,8 +228,8 @@ impl Retrieval {
     /// latest event times among the expired rows. They must have been read after the rows.
     ///
     /// # Errors
-    /// `invalid` if the request should have had the option `history`.
-    pub async fn fold<F: Future<Output = ()>>(
+    /// `invalid` if the request should have had the option `history`, and those of `emit`.
+    pub async fn fold<F: Future<Output = Result<()>>>(
         &mut self,
         horizons: &Horizons,
         mut emit: impl FnMut(RetrievedBatch) -> F,
@@ -253,7 +253,7 @@ impl Retrieval {
                 }
 
                 if batch.values.len() >= BATCH_BYTES {
-                    emit(mem::take(&mut batch)).await;
+                    emit(mem::take(&mut batch)).await?;
                 }
                 let state_bytes: usize = states.iter().map(Vec::len).sum();
                 self.slice.spend(state_bytes as u64).await;
@@ -261,7 +261,7 @@ impl Retrieval {
         }
 
         if !batch.pairs.is_empty() {
-            emit(batch).await;
+            emit(batch).await?;
         }
         Ok(())
     }
@@ -304,6 +304,21 @@ impl Retrieval {
             coverages.iter().any(|coverage| coverage.incomplete_columns(time).next().is_some());
         batch.incomplete += u32::from(is_incomplete);
     }
+}
+
+/// Checks the time of a pair. Unlike that of an event, a time in the future is never taken as `now`: the
+/// features would be those of another time than the client has asked for.
+fn check_time(time: Timestamp, now: Timestamp) -> Result<()> {
+    if is_future(time, now) {
+        return Err(Error::invalid(format!(
+            "the time {time} is in the future: the cluster's clock says {now}"
+        ))
+        .hint("check the zone and the unit of the times, or leave out such rows"));
+    }
+    if !time.is_in_range() {
+        return Err(Error::invalid(format!("the time {time} is before the year 1")));
+    }
+    Ok(())
 }
 
 /// Finds the `wanted` features of an entity, or all if none is named, and the window states that have them.

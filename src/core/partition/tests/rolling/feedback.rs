@@ -217,7 +217,7 @@ fn a_retrieval_counts_what_was_served_and_knows_nothing_of_the_scores_of_history
     let mut values = Vec::new();
     let take = |batch: RetrievedBatch| {
         values.extend(tuple::values(&batch.values).unwrap().into_iter().map(|value| value.as_f64()));
-        ready(())
+        ready(Ok(()))
     };
     finish(retrieval.fold(&Horizons::default(), take)).unwrap();
     assert_eq!(values, [Some(1.0), None, None, Some(2.0), Some(1.0), Some(0.75)]);

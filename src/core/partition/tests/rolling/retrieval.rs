@@ -59,7 +59,7 @@ fn retrieve(map: &Payments, pairs: &[(char, i64)], budget: usize, memory: usize)
                 let earlier = result.counts[*pair as usize].replace(count.as_i64().unwrap());
                 assert_eq!(earlier, None, "each pair is answered once");
             }
-            ready(())
+            ready(Ok(()))
         };
         finish(retrieval.fold(&Horizons::default(), take))?;
         if !retrieval.begin_next_pass() {
