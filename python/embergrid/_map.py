@@ -472,8 +472,8 @@ class Map:
 
         Args:
             recompute: Recomputes the window features of all rows, and replaces the values that were served, without
-                confirmation. Rows may then count events and labels that arrived after them. Lookups and scores do not
-                change. It also requires the grant `read`.
+                confirmation. Rows may then count events and labels that arrived after them. Lookups of another map's
+                windows are recomputed too. Scores and lookups of rows do not change. It also requires the grant `read`.
 
         Raises:
             ConflictError: The job failed, or was cancelled or paused.

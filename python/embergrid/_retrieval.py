@@ -54,6 +54,10 @@ class Retrieval:
     async def to_parquet(self, data: Any, path: str | os.PathLike[str]) -> int:
         """Writes the frame with the features part by part. An existing file is replaced when all is written."""
         target = Path(path)
+        if target.suffix.lower() != ".parquet":
+            hint = "end the name with `.parquet`, or leave out `to` and write the returned frame yourself"
+            raise InvalidError(f"`to` writes only Parquet, but the file is named `{target.name}`", hint)
+
         temporary = target.with_name(f".{target.name}.{os.getpid()}.partial")
         parts = _parts(data)
         writer = None

@@ -149,6 +149,8 @@ def test_old_rows_that_were_written_live_need_history(grid, name):
         with pytest.raises(embergrid.InvalidError, match=r"get_features\(FRAME\)"):
             payments.get_features(card, at=moment)
     assert payments.get_features(3, at=pd.Timestamp.now("UTC"))["n"] == 0
+    with pytest.raises(embergrid.InvalidError, match=r"the requested time .* is in the future"):
+        payments.get_features(3, at=NOW + DAY)
 
 
 def test_values_that_the_rows_do_not_determine_are_missing(grid, name):
@@ -234,6 +236,8 @@ def test_a_stream_is_written_to_parquet_in_parts(payments, tmp_path, monkeypatch
 
     with pytest.raises(embergrid.InvalidError, match="in the future"):
         payments.get_features(frame.assign(time=frame["time"].where(frame["label"] < 9, NOW + DAY)), to=path)
+    with pytest.raises(embergrid.InvalidError, match="only Parquet"):
+        payments.get_features(frame, to=tmp_path / "training.csv")
     assert (len(pl.read_parquet(path)), os.listdir(tmp_path)) == (10, [path.name])
 
 
@@ -262,6 +266,7 @@ def test_the_command_reads_and_writes_each_format(payments, address, tmp_path):
     local = (START + 2 * HOUR).tz_convert("Asia/Tokyo").tz_localize(None)
     text = f"who,time,n\n7,{local},x\n"
     options = [payments.name, "--from", "-", "--entity-column", "who", "--features", "n"]
+    assert "`--time-column COLUMN`" in command(address, *options, input="who,customer\n7,a\n").stderr
     assert "`--prefix`" in command(address, *options, input=text).stderr
     assert "--timezone" in command(address, *options, "--prefix", "p_", input=text).stderr
     done = command(address, *options, "--prefix", "p_", "--timezone", "Asia/Tokyo", input=text)

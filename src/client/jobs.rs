@@ -60,9 +60,9 @@ impl Map {
     }
 
     /// Starts a backfill that also recomputes the window features of all rows, in the order of their event
-    /// times. This includes rows that were served live.
+    /// times. This includes rows that were served live, and lookups of another map's windows.
     ///
-    /// The job does not change lookup columns, scores, or the window state that live writes use. It also
+    /// The job does not change lookups of rows, scores, or the window state that live writes use. It also
     /// keeps a value whose window reaches back to an expired row.
     ///
     /// # Errors

@@ -11,7 +11,7 @@ use std::{
 };
 
 use embergrid_base::row::{Kind, Scalar, is_integer, parse_json, to_timestamp, tuple};
-use embergrid_types::{Error, Result, TimeUnit, Timestamp, nearest};
+use embergrid_types::{Error, Result, TimeUnit, Timestamp};
 use serde_json::value::RawValue;
 
 use super::{
@@ -231,8 +231,8 @@ fn next_object(lines: &mut BufReader<Bounded<ByteReader<'static>>>) -> Result<Op
 
 fn position(names: &[String], name: &str, option: &str) -> Result<usize> {
     names.iter().position(|known| known == name).ok_or_else(|| {
-        let near = nearest(name, names.iter().map(String::as_str)).unwrap_or("COLUMN");
+        // The nearest name would often mislead: for `time`, it may be `customer`.
         Error::invalid(format!("the file has no column `{name}`"))
-            .hint(format!("name another with `{option} {near}`"))
+            .hint(format!("name the right one with `{option} COLUMN`"))
     })
 }

@@ -315,6 +315,22 @@ pub fn is_future(time: Timestamp, now: Timestamp) -> bool {
     time.0.saturating_sub(now.0) > MAX_AHEAD_MS
 }
 
+/// Checks a time for which a client asks for features. Unlike that of an event, a time in the future is never
+/// taken as `now`: the features would be those of another time than the client has asked for.
+///
+/// # Errors
+/// `invalid` for a time in the future, or before the year 1.
+pub fn check_read_time(time: Timestamp, now: Timestamp) -> Result<()> {
+    if is_future(time, now) {
+        let message = format!("the requested time {time} is in the future: the cluster's clock says {now}");
+        return Err(Error::invalid(message).hint("check its zone and unit, and ask only for times up to now"));
+    }
+    if !time.is_in_range() {
+        return Err(Error::invalid(format!("the requested time {time} is before the year 1")));
+    }
+    Ok(())
+}
+
 /// The value of the column [`CONTEXT`](super::CONTEXT): where the context of a row came from. It is null in a
 /// row that is older than the context.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -297,7 +297,8 @@ fn computed(before: &Map, after: &Map) -> Option<String> {
 /// history, and have no windows or scores yet.
 fn replay(before: &Map, after: &Map) -> Option<String> {
     let replays = !after.enrichment.sections.is_empty() && !after.features_added(Some(before)).is_empty();
-    let change = "the job also replays pending rows: their windows will lack history that is loaded later";
+    let change = "if a load of history is unfinished: the job also backfills the rows loaded so far, and \
+                  their windows will not count the rest of that history";
     replays.then(|| change.to_owned())
 }
 

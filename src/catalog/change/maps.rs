@@ -18,7 +18,7 @@ use embergrid_base::row::{
     schema_file::{MapFile, check_column},
 };
 use embergrid_definitions::{
-    enrich::{Enricher, with_columns, with_event_columns},
+    enrich::{Enricher, check_reads_no_computed, with_columns, with_event_columns},
     rolling::with_features,
 };
 use embergrid_types::{Class, Error, KeyKind, MapId, Result, SchemaId};
@@ -57,6 +57,7 @@ pub(crate) fn apply(catalog: &mut Catalog, mut file: MapFile, consent: Consent<'
 
     // Add the derived columns to the file's schema: for rolling features, for events, and for enrichment.
     if let (Some(schema), Some(rolling)) = (&mut file.schema, &file.rolling) {
+        check_reads_no_computed(schema, file.key_kind, rolling, &file.enrichment)?;
         *schema = with_features(schema, file.key_kind, rolling)?;
     }
     if file.is_event_map()

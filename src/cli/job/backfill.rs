@@ -20,9 +20,9 @@ use crate::{command_env::CommandEnv, confirm::confirm, failure::Result, interrup
 pub(super) struct Backfill {
     /// The map's name.
     map: String,
-    /// Recompute all window features of all rows, in event-time order. Rows then count events and labels that
-    /// arrived after them, so their features can differ from the values that were served. Scores do not
-    /// change.
+    /// Recompute all window features of all rows in event-time order, including lookups of another map's
+    /// windows. Rows then count events and labels that arrived after them, so their features can differ from
+    /// the values that were served. Scores and lookups of rows do not change.
     #[arg(long)]
     recompute: bool,
     /// Do not ask for confirmation.

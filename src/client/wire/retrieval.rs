@@ -253,8 +253,9 @@ impl Retrieved {
             return None;
         }
         Some(format!(
-            "features are missing in {incomplete} of the rows: their windows reach back to rows that have \
-             expired, or that are older than a column that they read"
+            "features are missing in {incomplete} of the rows: their windows reach back to rows that were \
+             loaded as history and so lack a score or decision that a feature reads, to rows that are older \
+             than a column that it reads, or to rows that have expired"
         ))
     }
 }

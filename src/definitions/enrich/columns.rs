@@ -124,6 +124,32 @@ fn check_not_enriched(feature: &Feature, scope: &Scope<'_>, enrichment: &Enrichm
     Ok(())
 }
 
+/// Rejects a feature of `[rolling]` that reads a computed column. The declared `schema` does not have those
+/// yet, so the error would otherwise call them unknown.
+///
+/// # Errors
+/// `invalid` for such a feature.
+pub fn check_reads_no_computed(
+    schema: &Schema,
+    key: Option<KeyKind>,
+    rolling: &Rolling,
+    enrichment: &Enrichment,
+) -> Result<()> {
+    let scope = Scope::feature(schema, key);
+    for feature in rolling.active() {
+        for text in feature.of.iter().chain(&feature.condition) {
+            if let Some(name) = Expr::unknown_column(text, &scope)
+                && enrichment.active_computed().any(|computed| computed.name == name)
+            {
+                return Err(Error::invalid(format!("a feature cannot read the computed column `{name}`"))
+                    .hint("write the column's expression in `of` or `where` instead")
+                    .within(format_args!("rolling feature `{}`", feature.name)));
+            }
+        }
+    }
+    Ok(())
+}
+
 /// Whether the column of this name is filled by a section, or is a computed column.
 fn is_enriched(name: &str, enrichment: &Enrichment) -> bool {
     let is_context = enrichment.active().any(|(_, section)| match section {

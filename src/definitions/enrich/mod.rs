@@ -37,7 +37,7 @@ mod section;
 mod windows_lookup;
 
 pub use admissions::check_admission;
-pub use columns::{with_columns, with_event_columns};
+pub use columns::{check_reads_no_computed, with_columns, with_event_columns};
 pub use compile::{MapShape, OtherMaps};
 pub use computed::ComputedColumns;
 pub use enricher::{ContextColumns, Enricher, Incident, Progress};

@@ -5,7 +5,10 @@
 
 use embergrid_types::TimeUnit;
 
-use super::{calendar::Field, json::Output, math::Math, record::Demand, text::Text, vector::Distance};
+use super::{
+    calendar::Field, json::Output, list::ListFunction, math::Math, record::Demand, text::Text,
+    vector::Distance,
+};
 
 /// The implementation that a function name resolves to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,6 +27,10 @@ pub(super) enum Callee {
     Extreme { greatest: bool },
     /// The value at a path in a JSON text.
     Json(Output),
+    /// Whether a list has a value.
+    ListContains,
+    /// A function of two lists.
+    ListPair(ListFunction),
     /// Whether the argument is missing: it should have a value that could not be had.
     Missing,
     /// The time at which the query or operation began.
@@ -86,6 +93,8 @@ impl Callee {
             Callee::Coalesce
             | Callee::Distance(_)
             | Callee::Extreme { .. }
+            | Callee::ListContains
+            | Callee::ListPair(_)
             | Callee::Missing
             | Callee::Now
             | Callee::NullIf
@@ -260,6 +269,24 @@ pub(super) const TABLE: &[Entry] = &[
         Callee::Text(Text::Length),
         "LENGTH(x)",
         "the number of characters in text, of elements in a list, or the size of a `bytes` value",
+    ),
+    entry(
+        &["list_contains", "array_contains"],
+        Callee::ListContains,
+        "LIST_CONTAINS(list, x)",
+        "whether x is an element of the list; also written `x IN list`",
+    ),
+    entry(
+        &["list_has_any", "array_has_any"],
+        Callee::ListPair(ListFunction::HasAny),
+        "LIST_HAS_ANY(a, b)",
+        "whether two lists have an element in common",
+    ),
+    entry(
+        &["list_intersect", "array_intersect"],
+        Callee::ListPair(ListFunction::Intersect),
+        "LIST_INTERSECT(a, b)",
+        "the elements of the list a that are also in b, in their order and without duplicates",
     ),
     entry(&["ln"], Callee::Math(Math::Ln), "LN(x)", "the natural logarithm"),
     entry(&["log10", "log"], Callee::Math(Math::Log10), "LOG10(x)", "the logarithm to base 10"),

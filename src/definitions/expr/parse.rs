@@ -273,7 +273,7 @@ fn check_numbers(tokens: &[TokenWithSpan]) -> Result<()> {
 fn check_operators(tokens: &[TokenWithSpan]) -> Result<()> {
     if let Some(and) = tokens.iter().find(|next| next.token == Token::Overlap) {
         let message = format!("there is no operator `&&`{}", position(and.span.start));
-        return Err(Error::invalid(message).hint("write AND"));
+        return Err(Error::invalid(message).hint("write AND, or `list_has_any(a, b)` for two lists"));
     }
 
     if let Some(pair) = tokens.windows(2).find(|pair| is_distance_operator(&pair[0].token, &pair[1].token)) {

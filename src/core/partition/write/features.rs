@@ -8,7 +8,7 @@
 //! A window state moves on with each event, so it cannot answer for every time. [`check_requested_time`]
 //! rejects the others, for which clients use a retrieval.
 
-use embergrid_base::row::{Builder, Scalar, Writer, check_entity};
+use embergrid_base::row::{Builder, Scalar, Writer, check_entity, enrichment::check_read_time};
 use embergrid_definitions::rolling::{Plan, WindowState};
 use embergrid_types::{Error, Result, Timestamp};
 
@@ -36,6 +36,10 @@ pub(super) fn read_features(
     requested_time: Option<Timestamp>,
 ) -> Result<Outcome> {
     view.check_feature_entity(entity)?;
+    if let Some(time) = requested_time {
+        check_read_time(time, log.partition_time())?;
+    }
+
     match entity {
         Some(entity) => read_windows(log, view, request, entity, requested_time),
         None => read_rolling(log, view, request, requested_time),
@@ -55,10 +59,7 @@ fn read_rolling(
     let window_state = window_state_in(record.as_ref());
 
     // "Now" includes an event that is a little ahead of the clock.
-    let time = match requested_time {
-        Some(time) => plan.event_time(time, now)?,
-        None => Plan::present(window_state, now),
-    };
+    let time = requested_time.unwrap_or_else(|| Plan::present(window_state, now));
     if requested_time.is_some() {
         check_requested_time(view, plan, window_state, time, now)?;
     }
@@ -102,7 +103,7 @@ fn read_windows(
 
     // All sections are read at one time. "Now" is late enough to include the newest event of each.
     let time = match requested_time {
-        Some(time) => plan.event_time(time, now)?,
+        Some(time) => time,
         None => {
             let states = records.iter().map(|(.., record)| window_state_in(record.as_ref()));
             states.map(|state| Plan::present(state, now)).max().unwrap_or(now)

@@ -113,25 +113,32 @@ impl Compiler<'_> {
         negated: bool,
         depth: usize,
     ) -> Result<Typed> {
+        let operand = (self.expr(operand, depth)?, operand);
+        // SQL would compare whole lists, and silently find nothing where the user means their elements.
+        if let ((_, Type::List(_)), tree) = &operand {
+            return Err(Error::invalid(format!("IN takes one value on its left, not a list{}", at(tree)))
+                .hint(
+                    "write `list_has_any(a, b)` to test for a common element, or `a = b` for equal lists",
+                ));
+        }
+
         let [item] = items else {
-            let (node, comparands) = self.comparands(operand, items.iter(), depth)?;
+            let values = items.iter().map(|item| self.expr(item, depth).map(|value| (value, item)));
+            let (node, comparands) = typed_comparands(operand, values.collect::<Result<_>>()?)?;
             return Ok(membership(node, comparands, negated));
         };
 
-        // A single item that is a list stands for all of its elements, unless the operand is a list too.
-        let operand = (self.expr(operand, depth)?, operand);
-        let is_of_lists = matches!(operand, ((_, Type::List(_)), _));
+        // A single item that is a list stands for all of its elements.
         let values: Vec<Typed> = match self.placeholder(item)? {
             // Unlike other lists, a parameter may have values of any type, and nulls.
-            Some(Parameter::List(values)) if !is_of_lists => {
+            Some(Parameter::List(values)) => {
                 values.iter().map(|value| self.element(value)).collect::<Result<_>>()?
             }
             // The same holds for the elements of `[..]`, which by themselves might be a vector.
-            _ if !is_of_lists && let Expr::Array(array) = item => {
+            _ if let Expr::Array(array) = item => {
                 array.elem.iter().map(|element| self.expr(element, depth)).collect::<Result<_>>()?
             }
             _ => match self.expr(item, depth)? {
-                value if is_of_lists => vec![value],
                 (Node::Constant(Value::List(bytes)), _) => self.elements(ListRef::trusted(&bytes))?,
                 (node, Type::List(kind)) => return list::contains(operand, node, kind, negated),
                 // In DuckDB, `'phone' IN title` searches the text. Here it would silently test for equality.

@@ -1,4 +1,4 @@
-//! Compiles expressions on lists: constants such as `[1, 2]`, and `x IN list`.
+//! Compiles expressions on lists: constants such as `[1, 2]`, `x IN list` and the functions of lists.
 //!
 //! A constant that has only integers, or only texts, is a list, so that no id is ever rounded. It adapts to
 //! its context as other literals do: `[1, 2]` becomes a vector beside a vector, and `[]` takes the type of the
@@ -8,7 +8,7 @@ use embergrid_base::row::{ListBuf, ListKind, ListRef};
 use embergrid_types::{Error, Result};
 use sqlparser::ast::Expr;
 
-use super::{Compiler, Typed, at, fields::demanded};
+use super::{Compiler, Typed, at, exactly, fields::demanded};
 use crate::expr::{
     function::Function,
     list::{self, ListFunction},
@@ -46,7 +46,7 @@ pub(super) fn literal(elements: &[Typed]) -> Result<Option<Typed>> {
     Ok(Some((Node::Constant(value), value_type)))
 }
 
-/// Compiles `operand [NOT] IN list`, for a list of `kind` that is not a constant.
+/// Compiles `operand [NOT] IN list`, which searches a list of `kind` from its start.
 pub(super) fn contains(
     (operand, tree): (Typed, &Expr),
     list: Node,
@@ -63,6 +63,36 @@ pub(super) fn contains(
         return Err(Error::invalid(message).hint("convert the value with CAST"));
     }
     Ok(Function::List(ListFunction::Contains { negated }).of([operand, list], Type::Bool))
+}
+
+/// Compiles `list_contains(list, x)`. `wrong` makes the error from a description of the expected arguments.
+pub(super) fn contains_call(arguments: Vec<(Typed, &Expr)>, wrong: impl Fn(&str) -> Error) -> Result<Typed> {
+    let [(list, _), operand] = <[_; 2]>::try_from(arguments).map_err(|_| wrong("a list and a value"))?;
+    let kind = if matches!(operand, ((_, Type::Str), _)) { ListKind::Str } else { ListKind::I64 };
+
+    match adapted_list(list, Type::List(kind)) {
+        (list, Type::List(kind)) => contains(operand, list, kind, false),
+        (_, Type::Null) => Ok((Node::Constant(Value::Null), Type::Bool)),
+        (_, other) => Err(wrong(&format!("a list, not {other}"))),
+    }
+}
+
+/// Compiles a call of a function of two lists. `wrong` is as for [`contains_call`].
+pub(super) fn pair_call(
+    function: ListFunction,
+    arguments: Vec<(Typed, &Expr)>,
+    wrong: impl Fn(&str) -> Error,
+) -> Result<Typed> {
+    let common = among_results(&arguments).filter(|common| matches!(common, Type::List(_)));
+    let lists: [Typed; 2] = exactly(arguments).ok_or_else(|| wrong("two lists"))?;
+    let [(left, left_type), (right, right_type)] =
+        lists.map(|list| adapted_list(list, common.unwrap_or(Type::Null)));
+
+    let Some(list_type @ (Type::List(_) | Type::Null)) = left_type.join(right_type) else {
+        return Err(wrong(&format!("two lists of one type, not {left_type} and {right_type}")));
+    };
+    let result = if function == ListFunction::HasAny { Type::Bool } else { list_type };
+    Ok(Function::List(function).of([left, right], result))
 }
 
 /// The value that a constant list takes beside the type `other`; `None` if `node` stays as it is.

@@ -260,6 +260,8 @@ impl Compiler<'_> {
             (Callee::Json(output @ Output::Length), 1) => json::extraction(output, typed.remove(0), None),
             (Callee::Json(output), 2) => json::extraction(output, typed.remove(0), typed.pop()),
             (Callee::Json(_), _) => Err(wrong("a string and a path")),
+            (Callee::ListContains, _) => list::contains_call(typed, wrong),
+            (Callee::ListPair(function), _) => list::pair_call(function, typed, wrong),
             (Callee::Missing, _) => {
                 let [((operand, _), _)] = <[_; 1]>::try_from(typed).map_err(|_| wrong("one value"))?;
                 Ok((Node::IsMissing(operand.boxed()), Type::Bool))
@@ -406,11 +408,15 @@ fn unknown(name: &str, position: &str, in_statement: bool) -> Error {
     }
 
     let error = Error::invalid(format!("there is no function `{}`{position}", shown_name(name)));
+    // DuckDB's distances of vectors have the prefixes of its functions of lists.
+    let has_list_prefix = name.starts_with("list_") || name.starts_with("array_");
+    let is_of_lists = name == "unnest" || (has_list_prefix && !name.ends_with("distance"));
     match nearest(name, names.iter().copied()) {
-        _ if in_statement && name.contains("distinct") => error.hint("write `count(DISTINCT x)`"),
+        _ if in_statement && !is_of_lists && name.contains("distinct") => {
+            error.hint("write `count(DISTINCT x)`")
+        }
         _ if name == "from_unixtime" => error.hint("write `to_timestamp(seconds)`"),
         _ if name == "rand" => error.hint("write `random()`"),
-        _ if matches!(name, "list_contains" | "array_contains") => error.hint("write `x IN list`"),
         _ if matches!(name, "array_length" | "cardinality") => error.hint("write `len(list)`"),
         _ if name == "to_char" => error.hint("write `strftime(time, '%Y-%m-%d')`"),
         _ if name == "position" => error.hint("write `POSITION(part IN text)`"),
@@ -419,6 +425,9 @@ fn unknown(name: &str, position: &str, in_statement: bool) -> Error {
         _ if in_statement && LEFT_TO_DUCKDB.contains(&name) => error.hint(
             "DuckDB has it: in Python, `grid.duckdb()` gives a connection in which every map is a table",
         ),
+        _ if is_of_lists => {
+            error.hint("the functions of lists are len, list_contains, list_has_any and list_intersect")
+        }
         Some(near) => error.hint(format!("did you mean `{near}`?")),
         None => error.hint(format!("functions are {}", names.join(", "))),
     }

@@ -76,7 +76,15 @@ fn lists_are_searched_indexed_counted_and_compared() {
         ("seen = gone", "null"),
         ("seen IS DISTINCT FROM gone AND gone IS NULL AND empty IS NOT NULL", "true"),
         ("empty < seen AND seen < [108775016, 108775016] AND [-1] < [1] AND tags < ['a', 'a']", "true"),
-        ("seen IN (empty, seen) AND seen IN (seen)", "true"),
+        ("list_contains(seen, id) AND list_contains(tags, '') AND NOT list_contains([], tag)", "true"),
+        ("coalesce(list_contains(gone, id), list_contains(seen, absent), list_contains(NULL, id))", "null"),
+        ("list_has_any(tags, ['x', 'é']) AND list_has_any([-3], seen)", "true"),
+        ("list_has_any(seen, [108775017]) OR list_has_any([], tags) OR list_has_any(seen, empty)", "false"),
+        ("coalesce(list_has_any(empty, gone), list_has_any(NULL, tags))", "null"),
+        ("list_intersect(seen, [-3, 7, -3, 108775016])", "[108775016,-3]"),
+        ("list_intersect(['é', 'b', 'a', 'é'], tags)", r#"["é","a"]"#),
+        ("len(list_intersect(tags, []))", "0"),
+        ("list_intersect(gone, seen)", "null"),
         ("CASE WHEN id < 0 THEN [] ELSE tags END", r#"["a","","é"]"#),
         ("[9007199254740993, -1]", "[9007199254740993,-1]"),
         ("coalesce(v, [1, 2])", "[1.0,2.0]"),
@@ -92,7 +100,16 @@ fn other_uses_are_rejected() {
         ("id * 1e0 IN seen", "a list<i64> holds no float"),
         ("id IN v", "integer cannot be compared with vector"),
         ("'a' IN tag", "IN takes a list, not a text at column 8"),
-        ("list_contains(seen, id)", "write `x IN list`"),
+        ("tags IN (tags)", "not a list at column 1 (write `list_has_any(a, b)`"),
+        ("tags NOT IN ('a', 'b')", "list_has_any"),
+        ("tags && tags", "list_has_any"),
+        ("list_contains(seen, tag)", "a list<i64> holds no text"),
+        ("list_contains(tag, tags)", "takes a list, not text"),
+        ("list_has_any(seen, tags)", "two lists of one type, not list<i64> and list<str>"),
+        ("list_intersect([1, 2], v)", "not list<i64> and vector"),
+        ("list_intersect(seen)", "takes two lists"),
+        ("list_sort(seen)", "the functions of lists are"),
+        ("unnest(seen)", "the functions of lists are"),
         ("array_length(seen)", "write `len(list)`"),
         ("seen = tags", "list<i64> cannot be compared with list<str>"),
         ("seen + 1", "list<i64>"),
@@ -119,6 +136,10 @@ fn a_parameter_is_a_list_also_if_it_is_empty_or_null() {
         ("id IN :ids AND id IN (:ids) AND id + 1 NOT IN coalesce(:ids, [])", "true"),
         (":ids[1] = id AND len(:ids) = 500", "true"),
         ("tag NOT IN (:no_tags)", "true"),
+        ("len(list_intersect(seen, :ids))", "1"),
+        ("list_has_any(tags, :no_tags)", "false"),
+        // DuckDB gives an empty list if only the second one is null.
+        ("list_intersect(seen, :unknown)", "null"),
         (":no_tags[1] = tag", "null"),
         ("id NOT IN (:unknown)", "null"),
         ("id NOT IN coalesce(:unknown, [])", "true"),
@@ -134,6 +155,10 @@ fn a_parameter_is_a_list_also_if_it_is_empty_or_null() {
     let row_input = RowInput::row(RowRef::new(&schema, &bytes).unwrap(), KeyRef::I64(1), &steps);
     let unseen = Predicate::parse("id NOT IN coalesce(:ids, [])", &scope).unwrap();
     assert_eq!(unseen.matches(&row_input), Ok(false));
+
+    // An intersection pays for all elements, even if the first ones match.
+    let overlaps = Predicate::parse("list_has_any(seen, :ids)", &scope).unwrap();
+    assert!(overlaps.matches(&row_input).is_err() && steps.is_exhausted());
 }
 
 #[test]

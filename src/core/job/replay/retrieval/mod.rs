@@ -20,7 +20,9 @@ mod scan;
 
 use std::{mem, sync::Arc};
 
-use embergrid_base::row::{Column, Kind, Scalar, WindowsName, enrichment::is_future, parse_entity, tuple};
+use embergrid_base::row::{
+    Column, Kind, Scalar, WindowsName, enrichment::check_read_time, parse_entity, tuple,
+};
 use embergrid_definitions::{
     enrich::{Coverage, NamedFeature, NamedWindows},
     rolling::{Event, Horizons, WindowState},
@@ -118,7 +120,7 @@ impl Retrieval {
             )));
         }
         for &time_ms in &request.times_ms {
-            check_time(Timestamp(time_ms), now)?;
+            check_read_time(Timestamp(time_ms), now)?;
         }
 
         let entity = match request.entity.take() {
@@ -304,21 +306,6 @@ impl Retrieval {
             coverages.iter().any(|coverage| coverage.incomplete_columns(time).next().is_some());
         batch.incomplete += u32::from(is_incomplete);
     }
-}
-
-/// Checks the time of a pair. Unlike that of an event, a time in the future is never taken as `now`: the
-/// features would be those of another time than the client has asked for.
-fn check_time(time: Timestamp, now: Timestamp) -> Result<()> {
-    if is_future(time, now) {
-        return Err(Error::invalid(format!(
-            "the time {time} is in the future: the cluster's clock says {now}"
-        ))
-        .hint("check the zone and the unit of the times, or leave out such rows"));
-    }
-    if !time.is_in_range() {
-        return Err(Error::invalid(format!("the time {time} is before the year 1")));
-    }
-    Ok(())
 }
 
 /// Finds the `wanted` features of an entity, or all if none is named, and the window states that have them.

@@ -402,7 +402,7 @@ fn lookups_and_computed_columns_are_retired_and_return() {
             "added `user_city`, from the map `users`",
             "added `stolen`, from the map `stolen`",
             "added `hour`",
-            "the job also replays pending rows"
+            "if a load of history is unfinished"
         ]
     );
     let map = payments(&catalog);

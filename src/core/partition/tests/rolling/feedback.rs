@@ -309,6 +309,9 @@ fn definitions_that_windows_could_not_count_are_rejected() {
         .replace("[binding.risk.decision]", reasons)
         .replace("scores = [", "scores = [{ name = 'why', type = 'str' }, ")
         .replace("decision = 'decline'", "why is not null");
+    let with_computed = good
+        .replace("scores = [", "computed = [{ name = 'twice', expr = '2 * risk' }]\nscores = [")
+        .replace("of = 'risk'", "of = 'twice'");
     for (text, expected) in [
         (
             good.replace(", { name = 'decision', type = 'str' }", ""),
@@ -316,6 +319,7 @@ fn definitions_that_windows_could_not_count_are_rejected() {
         ),
         (good.replace("deadline_ms = 5", "mode = 'async'"), "because the binding `risk` is async"),
         (good.replace("[binding.risk]", &section), "which only [rolling] can count"),
+        (with_computed, "rolling feature `risks`: a feature cannot read the computed column `twice`"),
         (with_reasons, "stores its reasons there after the write"),
     ] {
         let error = admit(&catalog, &applying(&text)).unwrap_err().to_string();
