@@ -45,4 +45,6 @@ pub enum ErrorDetail {
     FullMap(String),
     /// The request waits for a second approver, as the pending change of this number.
     Held(u32),
+    /// A change of the map of this name does not fit the lookup of another map.
+    LookedUp(String),
 }

@@ -192,7 +192,7 @@ async fn a_redefined_feature_is_computed_again_and_the_rest_stays() {
         "redefined `spent`, `twice`",
         "the rules of `policy` read `spent`",
         "`policy` reads `spent`, which new rows lack",
-        "a lookup of another map copies `twice`",
+        "the old definition's values in `paid_twice` of the map `logins`",
         "rewrites 3 stored rows",
     ] {
         assert!(changes.contains(part), "{changes}");
@@ -314,6 +314,7 @@ async fn a_column_that_a_lookup_copies_changes_together_with_its_copy() {
     let second = orders_and_shops("{ name = 'size', type = 'i64' }", "'size'");
     let error = apply(&client, &second[0], &["shops.age"], false).await.unwrap_err();
     assert!(error.message.contains("a lookup of another map copies"), "{error}");
+    assert!(error.hint.unwrap().ends_with("`shops` is looked up by `orders`"));
     apply(&client, &second.concat(), &["shops.age", "orders.shop_age"], false).await.unwrap();
 
     orders.set(2, &json!({ "shop_id": 1 })).await.unwrap();

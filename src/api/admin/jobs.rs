@@ -137,8 +137,8 @@ pub struct StartErasure {
     pub map: String,
     /// The entities, as text: integers in decimal, and bytes in base64.
     pub values: Vec<String>,
-    /// The kind of the entities: an `entity` of the map's windows or, in a map without windows, a column. By
-    /// default the affinity column, or else the key.
+    /// The kind of the entities: an `entity` of the map's windows, the `key` of a lookup or, in a map without
+    /// windows, a column. By default the affinity column, or else the key.
     pub entity: Option<String>,
     /// Entities of other kinds, such as `{"email": ["ida@example.org"]}`.
     #[serde(default)]

@@ -77,6 +77,21 @@ impl Catalog {
         Some(format!("change or delete {names} first: `embergrid delete {} NAME`{held}", referrer.name()))
     }
 
+    /// For a change that a lookup prevents, extends the hint by the maps that look up the changed one, as far
+    /// as the user `may` see them.
+    fn name_readers(&self, error: &Error, may: &dyn Fn(Action<'_>) -> bool) -> Option<String> {
+        let ErrorDetail::LookedUp(name) = error.detail.as_deref()? else { return None };
+        let readers =
+            self.maps().filter(|other| other.enrichment.lookups().any(|lookup| lookup.map == *name));
+        let visible = readers.map(|other| other.name.as_str()).filter(|other| may(Action::Describe(other)));
+
+        let names = listing(visible);
+        if names.is_empty() {
+            return None;
+        }
+        Some(format!("{}; `{name}` is looked up by {names}", error.hint.as_deref()?))
+    }
+
     /// Adapts an error to the user who gets it.
     ///
     /// The error gains a hint with the names that the user may list. It loses the details of a binding that
@@ -98,7 +113,7 @@ impl Catalog {
             .hint("ask a user with the grant `read` on that map to try it: the error then has the details");
         }
 
-        if let Some(hint) = self.name_referrers(&error, &may) {
+        if let Some(hint) = self.name_referrers(&error, &may).or_else(|| self.name_readers(&error, &may)) {
             return error.hint(hint);
         }
 

@@ -19,7 +19,7 @@ use embergrid_base::row::{
     enrichment::{Computed, Enrichment, Lookup, Section, Windows},
     label::time_columns,
 };
-use embergrid_types::{Error, Result, SchemaId};
+use embergrid_types::{Error, ErrorDetail, Result, SchemaId};
 
 use super::features;
 use crate::{map::Map, state::Catalog};
@@ -162,7 +162,8 @@ pub(super) fn check_labels_not_copied(catalog: &Catalog, map: &Map) -> Result<()
         Some(name) => Err(Error::conflict(format!(
             "a lookup of another map copies the column `{name}`, which cannot be a label or the time of one"
         ))
-        .hint("retire that lookup first")),
+        .hint("retire that lookup first")
+        .detail(ErrorDetail::LookedUp(map.name.clone()))),
         None => Ok(()),
     }
 }

@@ -431,6 +431,11 @@ fn start_verification(catalog: &mut Catalog, map: &Map, new: NewJob) -> Change {
     if let Some(twin) = active(catalog).find(|job| job.map == map.id && job.is_verification()) {
         return Err(conflict(twin, format!("verifies `{}` already: it is {}", map.name, twin.state)));
     }
+    // A map that only looks up windows has no window states. A job shows the counts of its last stage, which
+    // would have read no row.
+    if map.features().next().is_none() {
+        return add(catalog, new, &[JobStage::VerifyRows], None);
+    }
     add(catalog, new, &[JobStage::VerifyRows, JobStage::VerifyStates], None)
 }
 

@@ -21,7 +21,7 @@ use embergrid_definitions::{
     enrich::{Enricher, check_reads_no_computed, with_columns, with_event_columns},
     rolling::with_features,
 };
-use embergrid_types::{Class, Error, KeyKind, MapId, Result, SchemaId};
+use embergrid_types::{Class, Error, ErrorDetail, KeyKind, MapId, Result, SchemaId};
 
 use super::{
     check_limit,
@@ -208,14 +208,15 @@ pub(crate) fn check(catalog: &Catalog, name: &str) -> Result<()> {
 }
 
 /// Checks that a map still suits the lookups of other maps. The errors do not name those, which the user may
-/// have no grant for.
+/// have no grant for; [`Catalog::disclose`] adds them.
 fn check_looked_up(catalog: &Catalog, map: &Map) -> Result<()> {
     let kind = |map: &Map, column: &str| Some(map.schema()?.named(column)?.kind);
+    let detail = || ErrorDetail::LookedUp(map.name.clone());
 
     for other in catalog.maps() {
         for lookup in other.enrichment.lookups().filter(|lookup| lookup.map == map.name) {
             let copied = lookup.columns.iter().try_for_each(|name| map.check_not_retired(name));
-            copied.map_err(|error| error.within("a lookup of another map"))?;
+            copied.map_err(|error| error.within("a lookup of another map").detail(detail()))?;
 
             let differs = |name: &&String| kind(map, name) != kind(other, &lookup.copy_of(name));
             if let Some(name) = lookup.columns.iter().find(differs) {
@@ -225,14 +226,16 @@ fn check_looked_up(catalog: &Catalog, map: &Map) -> Result<()> {
                 ))
                 .hint(
                     "apply every map that copies the column in the same command, so that the copies change \
-                     with it"));
+                     with it")
+                .detail(detail()));
             }
 
             // A redefined feature may keep its name and type, and belong to another entity or table.
             if let Err(error) = map.shape().looked_up_windows(lookup) {
                 let message = format!("a lookup of another map would no longer fit: {}", error.message);
                 return Err(Error::conflict(message)
-                    .hint("apply every map that looks up these windows in the same command"));
+                    .hint("apply every map that looks up these windows in the same command")
+                    .detail(detail()));
             }
         }
     }

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use embergrid_base::row::{Schema, schema_file::MapFile};
 use embergrid_definitions::enrich::Enricher;
-use embergrid_types::{Error, MapId, Result};
+use embergrid_types::{Error, ErrorDetail, MapId, Result};
 
 use super::{Change, latest, maps};
 use crate::{binding::revision_log, command::Response, map::Map, state::Catalog};
@@ -89,7 +89,8 @@ pub(crate) fn check_lookups(before: &Catalog, after: &Catalog) -> Result<()> {
         {
             let message = format!("map `{}` would no longer fit the lookup of another map", lookup.map);
             return Err(Error::conflict(message)
-                .hint("apply every map that looks it up in the same command, to see what they need"));
+                .hint("apply every map that looks it up in the same command, to see what they need")
+                .detail(ErrorDetail::LookedUp(lookup.map.clone())));
         }
     }
     Ok(())

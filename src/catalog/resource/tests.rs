@@ -384,3 +384,20 @@ fn errors_about_models_say_what_to_do() {
     assert!(!hint("cancer", "owner").contains("`screen`"));
     assert!(hint("cancer@1", "ops").ends_with("`embergrid model remove`"));
 }
+
+#[test]
+fn a_lookup_that_prevents_a_change_is_named_only_to_users_who_may_see_its_map() {
+    let shops =
+        "[map.shops]\nkey = { name = 'id', type = 'i64' }\ncomputed = [{ name = 'c', expr = '1 + x' }]
+        columns = [{ name = 'x', type = 'i64' }]\n";
+    let orders = "[map.orders]\nkey = { name = 'id', type = 'i64' }\ncolumns = [{ name = 's', type = 'i64' }]
+        context.lookups = [{ name = 'shop', map = 'shops', key = 's', columns = ['c'] }]";
+    let mut catalog = defined();
+    apply(&mut catalog, &format!("{shops}{orders}")).unwrap();
+    apply(&mut catalog, "[user.owner]\ngrants = ['admin:shops']").unwrap();
+
+    let error = apply(&mut catalog, &shops.replace("computed =", "# computed =")).unwrap_err();
+    let shown = |user: &str| catalog.disclose(error.clone(), Some(catalog.users[user].as_ref())).to_string();
+    assert!(shown("ops").contains("`shops` is looked up by `orders`"));
+    assert!(!shown("owner").contains("orders"));
+}

@@ -69,7 +69,7 @@ impl Subjects {
     ///
     /// A feature such as `last` copies a value into other rows, where it is found by the tags of its
     /// provenance. Only the affinity is sure to find it: another kind of entity may have been added after the
-    /// value was copied, and numbers under `[rolling]` have no provenance.
+    /// value was copied, the key of a lookup is in no provenance, and numbers under `[rolling]` have none.
     pub fn may_leave_values(&self, map: MapShape<'_>) -> bool {
         let own_features = map.rolling.into_iter().flat_map(|own| &own.features);
         let has_copies = own_features.chain(map.enrichment.features()).any(is_copy);
@@ -142,8 +142,12 @@ fn unknown_kind(map: MapShape<'_>, kind: &str, known: BTreeSet<&str>) -> Error {
 pub fn kinds_of(map: MapShape<'_>) -> BTreeSet<&str> {
     let mut kinds = BTreeSet::from([map.affinity().unwrap_or(AFFINITY)]);
 
+    // A row holds what it has looked up about an entity, so that entity must be able to find the row.
+    let lookups = map.enrichment.sections.iter().filter_map(Section::lookup);
+    kinds.extend(lookups.map(|lookup| lookup.key.as_str()));
+
     // Rolling features copy values into other rows, and their provenance names only the entities that have
-    // windows. An erasure by any other kind would leave its values behind.
+    // windows. An erasure by any other kind leaves its values behind, so no further kind is offered.
     if map.rolling.is_some() {
         let sections = map.enrichment.sections.iter().filter_map(Section::windows);
         kinds.extend(sections.flat_map(Windows::entity_names));

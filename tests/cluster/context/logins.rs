@@ -1,10 +1,14 @@
 //! Lookups of another map's windows, on three nodes: live, backfilled and verified.
 
-use embergrid_client::{Timestamp, admin::StartVerification, report::verification::Check};
+use embergrid_client::{
+    Timestamp,
+    admin::{Apply, StartErasure, StartVerification},
+    report::verification::Check,
+};
 use serde_json::json;
 
 use super::{MINUTE_MS, finish, numbers, status};
-use crate::nodes::Cluster;
+use crate::nodes::{Cluster, soon};
 
 const LOGINS: &str = r#"format = 1
 map = "logins"
@@ -102,11 +106,64 @@ async fn served_backfilled_and_verified_values_equal_a_count_of_the_earlier_logi
     let job =
         client.call(StartVerification { map: "orders".into(), ..Default::default() }).await.unwrap().job;
     finish(&client, job).await;
-    let report = client.job(job).await.unwrap().verification.unwrap();
+    let job = client.job(job).await.unwrap();
+    assert_eq!((job.done, job.total), (Some(20), Some(20)));
+    let report = job.verification.unwrap();
     assert_eq!(report.features.len(), 4);
     assert!(report.features.iter().all(|found| (found.check, found.compared) == (Check::Context, 20)));
 
     let tries = report.features.iter().find(|found| found.feature == "served_user_tries").unwrap();
     let keys: Vec<_> = tries.examples.iter().map(|example| example.key.as_deref()).collect();
     assert_eq!(keys, [Some("20"), Some("8")]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_advice_about_copies_names_their_map_and_an_erasure_finds_them_by_the_key_of_the_lookup() {
+    let cluster = Cluster::found(1).await;
+    let client = cluster.client(0).await;
+    client.create_map("logins", Some(LOGINS)).await.unwrap();
+    client.create_map("orders", Some(&(ORDERS.to_owned() + &lookups("by")))).await.unwrap();
+    let logins = client.map("logins").await.unwrap();
+    let orders = client.map("orders").await.unwrap();
+    let time = cluster.grid(0).time_of_day().to_string();
+    for user in [7, 8] {
+        logins.put(user, &json!({ "user": user, "host": "h", "time": time })).await.unwrap();
+        orders.put(user, &json!({ "shop": 1, "buyer": user, "host": "h", "time": time })).await.unwrap();
+    }
+
+    let redefined = "[map.logins]
+        key = { name = 'id', type = 'i64', affinity = 'user' }
+        columns = [
+          { name = 'user', type = 'i64' }, { name = 'host', type = 'str' }, { name = 'time', type = 'timestamp' },
+        ]
+        rolling = { entity = 'user', time = 'time', features = [{ name = 'tries', agg = 'count', over = '1h' }] }
+        [[map.logins.context.windows]]
+        entity = 'host'
+        features = [{ name = 'users', agg = 'distinct', of = 'user', over = '20s' }]";
+    let dry_run = Apply { dry_run: true, force: true, ..Apply::document("grid.toml", redefined) };
+    let changes = client.call(dry_run).await.unwrap().applied[0].changes.join("\n");
+    for part in [
+        "the old definition's values in `by_user_tries` of the map `orders`",
+        "run `embergrid job backfill orders --recompute`",
+        "keep a null in `by_user_tries` of the map `orders`",
+        "run `embergrid job backfill orders` afterwards",
+    ] {
+        assert!(changes.contains(part), "{changes}");
+    }
+
+    let erasure = |map: &str, entity: &str| StartErasure {
+        map: map.into(),
+        values: vec!["7".into()],
+        entity: Some(entity.into()),
+        ..Default::default()
+    };
+    let job = client.call(erasure("logins", "user")).await.unwrap().job;
+    let places = client.job(job).await.unwrap().erasure.unwrap().unreached;
+    let command = "`embergrid map erase orders VALUE --entity 'buyer'`";
+    assert!(places.iter().any(|place| place.note.contains(command)), "{places:?}");
+
+    // The job removes the rows first, and ends only after the grace period of its purge.
+    client.call(erasure("orders", "buyer")).await.unwrap();
+    soon(async { while orders.get_raw((1, 7)).await.unwrap().is_some() {} }).await;
+    assert!(orders.get_raw((1, 8)).await.unwrap().is_some());
 }

@@ -155,8 +155,8 @@ impl Places<'_> {
             && subjects.may_leave_values(map.shape())
         {
             let note = format!(
-                "`first`, `last` and `sequence` keep numbers of `{own}`, and values from before a row had \
-                 the entity: erase by `{own}` too"
+                "`first`, `last` and `sequence` keep numbers of `{own}`, values from before a row had the \
+                 entity, and those that only the key of a lookup identifies: erase by `{own}` too"
             );
             self.add(UnreachedKind::UntracedValues, Some(own), note);
         }
@@ -212,14 +212,35 @@ impl Places<'_> {
     /// columns stay.
     fn add_lookups(&mut self, map: &Map) {
         for other in self.catalog.maps() {
-            let mut lookups = other.enrichment.sections.iter().filter_map(Section::lookup);
-            if lookups.any(|lookup| lookup.map == map.name) {
-                self.add_map(
-                    UnreachedKind::Lookup,
-                    other,
-                    "keeps what its rows have looked up: erase the person there too",
-                );
+            let lookups = other.enrichment.sections.iter().filter_map(Section::lookup);
+            let keys: BTreeSet<&str> =
+                lookups.filter(|lookup| lookup.map == map.name).map(|lookup| lookup.key.as_str()).collect();
+            if keys.is_empty() {
+                continue;
             }
+
+            let name = &other.name;
+            let mut advice = Vec::new();
+            if self.caller.may(Action::Read(name)) {
+                if other.replayed_lookups().any(|lookup| lookup.map == map.name) {
+                    advice.push(format!(
+                        "if other people's rows have copied the person's values, first run `embergrid job \
+                         backfill {name} --recompute`"
+                    ));
+                }
+                for key in keys {
+                    let quoted = key.replace('\'', r"'\''");
+                    advice.push(format!(
+                        "if `{key}` identifies the person, run `embergrid map erase {name} VALUE --entity \
+                         '{quoted}'`"
+                    ));
+                }
+            } else {
+                advice.push("erase the person there too".to_owned());
+            }
+
+            let holds = format!("keeps what its rows have looked up: {}", advice.join("; "));
+            self.add_map(UnreachedKind::Lookup, other, &holds);
         }
     }
 

@@ -197,7 +197,7 @@ impl Service {
         self.warn_of_slow_models(&after, &mut report);
         set.expected = Some(set.resource_versions(&before)?);
         self.prepare_jobs(caller, &mut set, &before, &after).await?;
-        stored_rows::warn_of_readers(&set, &before, &after, &mut report)?;
+        stored_rows::warn_of_readers(caller, &set, &before, &after, &mut report)?;
         if dry_run {
             stored_rows::describe_costs(&set, &before, &after, &mut report);
             warn_of_approval(&before, &after, &mut report);

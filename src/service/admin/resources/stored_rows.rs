@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use embergrid_api::resource::{Applied, Spec, map::MapSpec};
-use embergrid_base::row::Schema;
+use embergrid_base::row::{Schema, enrichment::Lookup};
 use embergrid_catalog::{Action, Catalog, ChangeSet, JobTask, Map};
 use embergrid_core::partition::MapView;
 use embergrid_types::{Error, Result, counted};
@@ -108,9 +108,10 @@ pub(super) fn describe_costs(set: &ChangeSet, before: &Catalog, after: &Catalog,
     }
 }
 
-/// Warns of each binding that reads a column whose values the set changes: a redefined one, or one that is null
-/// until its backfill is done. The set must have its row counts.
+/// Warns of each binding and lookup that reads a column whose values the set changes: a redefined one, or one
+/// that is null until its backfill is done. The set must have its row counts.
 pub(super) fn warn_of_readers(
+    caller: &Caller,
     set: &ChangeSet,
     before: &Catalog,
     after: &Catalog,
@@ -159,13 +160,12 @@ pub(super) fn warn_of_readers(
             }
         }
 
-        // The other maps are not named, because the user may have no grant for them.
-        let copied = looked_up(after, map).filter_map(|name| schema.column(name));
-        if let Some(names) = among(schema, copied, &redefined) {
-            applied.changes.push(format!(
-                "warning: a lookup of another map copies {names}. A model there was trained on the old \
-                 definition (training-serving skew), and rules there may need other thresholds"
-            ));
+        for other in after.maps() {
+            let earlier = before.map_by_id(other.id).map(|earlier| &**earlier);
+            let reader =
+                Reader { map: other, earlier, is_visible: caller.may(Action::Describe(&other.name)) };
+            applied.changes.extend(reader.warn_of_redefined(map, &redefined));
+            applied.changes.extend(reader.warn_of_unfilled(map, &unfilled));
         }
 
         for (name, columns) in inputs {
@@ -198,12 +198,82 @@ fn served_at_once(before: &Catalog, after: &Catalog, map: &Map) -> Result<Vec<St
     Ok(served)
 }
 
-/// The names of the columns that lookups copy from a map, or from its latest map.
-fn looked_up<'a>(catalog: &'a Catalog, map: &'a Map) -> impl Iterator<Item = &'a String> {
-    let is_source =
-        |name: &String| *name == map.name || map.latest().is_some_and(|latest| latest.map == *name);
-    let lookups = catalog.maps().flat_map(|other| other.enrichment.lookups());
-    lookups.filter(move |lookup| is_source(&lookup.map)).flat_map(|lookup| &lookup.columns)
+/// A map that may look up a changed one, the *source*.
+struct Reader<'a> {
+    map: &'a Map,
+    /// Its definition before the change.
+    earlier: Option<&'a Map>,
+    /// Whether the user may see its definition. Otherwise the warnings name nothing of it.
+    is_visible: bool,
+}
+
+impl Reader<'_> {
+    /// Warns if its stored rows keep copies of the `redefined` columns of the source, or of its latest map.
+    fn warn_of_redefined(&self, source: &Map, redefined: &[&str]) -> Option<String> {
+        let is_source =
+            |name: &str| name == source.name || source.latest().is_some_and(|latest| latest.map == name);
+        let lookups = self.map.enrichment.lookups().filter(|lookup| is_source(&lookup.map));
+        let mut copies = copies_of(lookups, redefined);
+
+        // A copy that is added or redefined in the same change has no old values.
+        let earlier = self.earlier?;
+        let dropped = self.map.dropped_since(earlier);
+        let schema = earlier.schema()?;
+        copies.retain(|copy| schema.named(copy).is_some() && !dropped.contains(&copy.as_str()));
+
+        let mut warning = format!(
+            "warning: stored rows keep the old definition's values in {}, while new rows get the new one's. A \
+             model there was trained on the old values (training-serving skew), and rules may need other \
+             thresholds",
+            self.describe(&copies)?
+        );
+        let replayed = self.map.replayed_lookups().filter(|lookup| lookup.map == source.name);
+        if self.is_visible && !copies_of(replayed, redefined).is_empty() {
+            warning += &format!(
+                ". To replace the old values, run `embergrid job backfill {} --recompute` after the backfill \
+                 of `{}`",
+                self.map.name, source.name
+            );
+        }
+        Some(warning)
+    }
+
+    /// Warns if it looks up windows of the source whose features are `unfilled` until their backfill is done.
+    fn warn_of_unfilled(&self, source: &Map, unfilled: &[&str]) -> Option<String> {
+        let reads_windows = |lookup: &&Lookup| lookup.map == source.name && lookup.entity.is_some();
+        let copies = copies_of(self.map.enrichment.lookups().filter(reads_windows), unfilled);
+
+        let mut warning = format!(
+            "warning: rows that are written before `embergrid job backfill {}` has ended keep a null in {}",
+            source.name,
+            self.describe(&copies)?
+        );
+        if self.is_visible && self.map.replayed_lookups().any(|lookup| reads_windows(&lookup)) {
+            warning += &format!(". To fill it in, run `embergrid job backfill {}` afterwards", self.map.name);
+        }
+        Some(warning)
+    }
+
+    /// Names some of its columns, as far as the user may see them. `None` if there are none.
+    fn describe(&self, columns: &[String]) -> Option<String> {
+        if columns.is_empty() {
+            None
+        } else if self.is_visible {
+            Some(format!("`{}` of the map `{}`", columns.join("`, `"), self.map.name))
+        } else {
+            Some("the looked-up columns of a map that you may not see".to_owned())
+        }
+    }
+}
+
+/// The names of the columns into which `lookups` copy any of the `originals`.
+fn copies_of<'a>(lookups: impl Iterator<Item = &'a Lookup>, originals: &[&str]) -> Vec<String> {
+    let mut copies = Vec::new();
+    for lookup in lookups {
+        let copied = lookup.columns.iter().filter(|column| originals.contains(&column.as_str()));
+        copies.extend(copied.map(|column| lookup.copy_of(column)));
+    }
+    copies
 }
 
 /// Lists those of the `columns` that have one of these `names`. `None` if there are none.
