@@ -20,7 +20,7 @@ use embergrid_base::row::{
 use embergrid_types::{Error, MapId, Result, Timestamp, shown_name};
 
 use super::MapShape;
-use crate::rolling::{Features, Plan, Untimely, WindowState};
+use crate::rolling::{Features, Plan, WindowState};
 
 /// One table of window states, with the features that others may read from it.
 #[derive(Clone, Debug)]
@@ -118,13 +118,8 @@ impl NamedWindows {
         time: Timestamp,
         coverage: &Coverage,
     ) -> Option<Features<'a>> {
-        let plan = &*self.plan;
         let state = WindowState(record.unwrap_or_default());
-        if plan.untimely(state, time, time) == Some(Untimely::TooLate) {
-            return None;
-        }
-
-        let mut features = plan.features(state, coverage.ready, time, None);
+        let mut features = self.plan.features_in_time(state, coverage.ready, time, None)?;
         features.remove(coverage.incomplete_columns(time));
         Some(features)
     }

@@ -21,7 +21,7 @@ use embergrid_types::{Error, Key, KeyRef, MapId, Result, SchemaId, Timestamp};
 use super::{ComputedColumns, WindowsLookup};
 use crate::{
     expr::{Expr, RowInput},
-    rolling::{Features, Plan, Untimely, WindowState},
+    rolling::{Features, Plan, WindowState},
 };
 
 /// A compiled section.
@@ -286,10 +286,7 @@ impl Section {
             SectionKind::Windows(Windows { plan, .. }) => {
                 // An entity without a record has had no events, which is the empty window state.
                 let window_state = WindowState(record.unwrap_or_default());
-                if plan.untimely(window_state, time, time) == Some(Untimely::TooLate) {
-                    return None;
-                }
-                Some(plan.features(window_state, plan.series_upto(ready), time, row))
+                plan.features_in_time(window_state, plan.series_upto(ready), time, row)
             }
             SectionKind::Lookup(lookup) => match record {
                 Some(record) => lookup.read(record),

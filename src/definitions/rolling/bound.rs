@@ -19,6 +19,7 @@ use super::{
     set::{EXACT_VALUES, HASH_BYTES, MAX_OCCURRENCES},
     slope::Regression,
     timeline::Timeline,
+    values,
 };
 
 /// The longest window state that a definition may allow, in bytes. A *fallback*, the copy that a state keeps
@@ -77,20 +78,17 @@ fn max_bytes(series: &Series, plan: &SeriesPlan, lateness_ms: i64, entities: usi
         return ledger::max_bytes(series, max_tiles(&timeline, reach_ms), provenance + value_bytes);
     }
 
-    // Beyond their exact events, `first` and `last` keep as many values as there would be tiles. Each has a
-    // time, one byte for its length, and its bytes.
-    let values_bytes = |reach_ms| {
-        let values = timeline.max_exact() + max_tiles(&timeline, reach_ms);
-        values * (time_bytes + 1 + provenance + value_bytes)
-    };
+    // A value of `first` or `last` has a time, one byte for its length, and its bytes.
+    let copy_bytes = time_bytes + 1 + provenance + value_bytes;
     match series.kind {
         SeriesKind::Times | SeriesKind::Numbers | SeriesKind::Decayed { .. } => {
             numbers_bytes::<Summary>(&timeline, reach_ms)
         }
         SeriesKind::Points => numbers_bytes::<Regression>(&timeline, reach_ms),
-        SeriesKind::First => values_bytes(reach_ms),
-        // No window ends further back than the lateness.
-        SeriesKind::Last => values_bytes(lateness_ms),
+        // Beyond its exact events, `first` keeps as many values as there would be tiles.
+        SeriesKind::First => (timeline.max_exact() + max_tiles(&timeline, reach_ms)) * copy_bytes,
+        // `last` keeps one more value, and the marker of a gap.
+        SeriesKind::Last => (timeline.max_exact() + 2) * copy_bytes + values::GAP.len(),
         SeriesKind::Recent { n, sample } => {
             // A hash and a value end with a flag for null.
             let sample_bytes = match sample {

@@ -5,7 +5,8 @@
 //!
 //! A tile summarises events that are close in time, and is in a window if its last event is. So the window's
 //! new edge slides and its old edge hops, as in Chronon's sawtooth windows. Tiles are not aligned to the
-//! clock: neighbours merge while they span no more than [`Timeline::tile_ms`].
+//! clock: neighbours merge while they span no more than [`Timeline::tile_ms`]. A window that ends
+//! within a tile, as that of a late event may, is unknown.
 //!
 //! ```text
 //! length of the events (LEB128)
@@ -324,12 +325,23 @@ pub(super) struct Scan<'a, S> {
 
 impl<'a, S: Mergeable> Scan<'a, S> {
     /// Starts a scan of the windows that end at `until`. It skips the events and the tiles after that time.
+    ///
+    /// Returns `None` if a tile has events on both sides of `until`, because it cannot be divided.
     #[inline(always)]
-    pub(super) fn new(timeline: &'a Timeline<'a>, until: i64) -> Self {
+    pub(super) fn new(timeline: &'a Timeline<'a>, until: i64) -> Option<Self> {
         let mut rest = Numbers::new::<S>(timeline);
         rest.events = timeline.split(rest.events, rest.event_bytes, until).1;
-        rest.tiles = timeline.split(rest.tiles, rest.tile_bytes, until).1;
-        Scan { rest, summary: S::EMPTY }
+
+        // Tiles may overlap, so any of the skipped ones may reach back into the windows.
+        while let Some((tile, older)) = rest.tiles.split_at_checked(rest.tile_bytes)
+            && timeline.time(tile) > until
+        {
+            if Tile::<S>::unpack(tile, timeline).first <= until {
+                return None;
+            }
+            rest.tiles = older;
+        }
+        Some(Scan { rest, summary: S::EMPTY })
     }
 
     /// Extends the window back to `after`, and returns its summary. `after` must not be later than in the

@@ -291,6 +291,31 @@ impl Plan {
         features
     }
 
+    /// The [`features`](Plan::features) for a read that is served or missed as a whole. `None` if it is too
+    /// late: it is behind the entity's newest event by more than the lateness, or by so many events that the
+    /// window state cannot tell a feature (protocol rule 31).
+    pub fn features_in_time<'a>(
+        &'a self,
+        state: WindowState<'a>,
+        ready: usize,
+        Timestamp(until): Timestamp,
+        row: Option<&RowInput<'_>>,
+    ) -> Option<Features<'a>> {
+        let state = state.at(until);
+        if !self.is_in_time(state, until) {
+            return None;
+        }
+
+        let mut features = Features::with_capacity(self.columns.len());
+        for (series, timeline) in self.series.iter().zip(state.timelines(&self.layout)).take(ready) {
+            let lacks_events = series.read(&timeline, until, row, &mut features);
+            if lacks_events && until < timeline.newest && !series.features.is_empty() {
+                return None;
+            }
+        }
+        Some(features)
+    }
+
     /// A plan that reads only the features in these `columns`, as if the others were retired. It must not
     /// pack events.
     pub(crate) fn only(&self, columns: &[usize]) -> Plan {
@@ -553,6 +578,9 @@ impl SeriesPlan {
     }
 
     /// Adds the features of this series to `out`, for windows that end at `until`. Missing ones are left out.
+    ///
+    /// Returns whether one is missing because the series has dropped or merged events that it needs. Labels
+    /// have their own [`Plan::lacks_labels`].
     #[inline]
     fn read<'a>(
         &self,
@@ -560,21 +588,24 @@ impl SeriesPlan {
         until: i64,
         row: Option<&RowInput<'_>>,
         out: &mut Features<'a>,
-    ) {
+    ) -> bool {
         if timeline.series.is_of_labels {
             ledger::read(self, timeline, until, row, out);
-            return;
+            return false;
         }
 
         let windows =
             self.features.iter().map(|feature| (feature, Window { after: until - feature.window_ms, until }));
+        let mut lacks_events = false;
         match self.kind {
             SeriesKind::Times | SeriesKind::Numbers => {
                 // The features are ordered by the length of their windows, so one scan serves them all.
-                let mut scan = Scan::<Summary>::new(timeline, until);
+                let Some(mut scan) = Scan::<Summary>::new(timeline, until) else { return true };
                 for (feature, window) in windows {
                     if let Arguments::Quantile(q) = feature.arguments {
-                        out.push_known(feature.column, quantile::read(q.into(), self.keep, timeline, window));
+                        let known = quantile::read(q.into(), self.keep, timeline, window);
+                        lacks_events |= known.is_none();
+                        out.push_known(feature.column, known);
                     } else {
                         let value = feature.of_summary(&scan.back_to(window.after));
                         out.push(feature.column, value.unwrap_or(Scalar::Null));
@@ -584,30 +615,42 @@ impl SeriesPlan {
             SeriesKind::Decayed { half_life_ms } => {
                 for (feature, window) in windows {
                     let aggregate = feature.aggregate.unwrap_or(Aggregate::Count);
-                    out.push_known(feature.column, decay::read(aggregate, half_life_ms, timeline, window));
+                    let Some(value) = decay::read(aggregate, half_life_ms, timeline, window) else {
+                        return true;
+                    };
+                    out.push(feature.column, value);
                 }
             }
-            SeriesKind::Points => slope::read(self, timeline, until, out),
+            SeriesKind::Points => return slope::read(self, timeline, until, out),
             SeriesKind::Recent { n, sample } => {
-                recent::read(self, n as usize, sample, timeline, until, row, out)
+                return recent::read(self, n as usize, sample, timeline, until, row, out);
             }
             SeriesKind::First | SeriesKind::Last => {
                 for (feature, window) in windows {
-                    feature.push_copy(values::find(timeline, window), timeline.series.is_traced, out);
+                    let known = match self.kind {
+                        SeriesKind::First => values::first(timeline, window),
+                        _ => values::last(timeline, window),
+                    };
+                    match known {
+                        Some(sample) => feature.push_copy(sample, timeline.series.is_traced, out),
+                        None => lacks_events = true,
+                    }
                 }
             }
             SeriesKind::Set => {
                 for (feature, window) in windows {
-                    let known = match feature.aggregate {
-                        Some(Aggregate::Unseen) => row.and_then(|row| {
-                            self.is_unseen(row, |sample| set::is_unseen(timeline, window, sample))
-                        }),
-                        _ => set::distinct(timeline, window).map(Scalar::I64),
-                    };
-                    out.push_known(feature.column, known);
+                    if feature.aggregate == Some(Aggregate::Unseen) {
+                        let lacks = |sample: &[u8]| set::is_unseen(timeline, window, sample);
+                        out.push_known(feature.column, row.and_then(|row| self.is_unseen(row, lacks)));
+                    } else {
+                        let known = set::distinct(timeline, window);
+                        lacks_events |= known.is_none();
+                        out.push_known(feature.column, known.map(Scalar::I64));
+                    }
                 }
             }
         }
+        lacks_events
     }
 
     /// The value of `unseen` for a row; `None` if it is unknown. `lacks` says whether the window lacks the

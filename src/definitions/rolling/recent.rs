@@ -162,7 +162,7 @@ fn newest<'a>(timeline: &Timeline<'a>, window: Window, n: usize) -> Option<Vec<S
 }
 
 /// Adds the features of a series to `out`, over the newest `n` events of the windows that end at `until`.
-/// Missing ones are left out.
+/// Missing ones are left out. Returns whether one is missing because it reaches the gap.
 #[inline(never)]
 pub(super) fn read<'a>(
     series: &SeriesPlan,
@@ -172,11 +172,15 @@ pub(super) fn read<'a>(
     until: i64,
     row: Option<&RowInput<'_>>,
     out: &mut Features<'a>,
-) {
+) -> bool {
     let is_traced = timeline.series.is_traced;
+    let mut lacks_events = false;
     for feature in &series.features {
         let window = Window { after: until - feature.window_ms, until };
-        let Some(events) = newest(timeline, window, n) else { continue };
+        let Some(events) = newest(timeline, window, n) else {
+            lacks_events = true;
+            continue;
+        };
         let mut values = events.iter().filter_map(|event| unless_null(event.value));
 
         match (kind, feature.aggregate) {
@@ -199,6 +203,7 @@ pub(super) fn read<'a>(
             }
         }
     }
+    lacks_events
 }
 
 /// The value of a feature over events whose samples are numbers, for a window that ends at `until`.

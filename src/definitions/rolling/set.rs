@@ -22,6 +22,9 @@ use super::timeline::{Sample, Timeline, Window, unpack_time};
 
 /// Windows with fewer values are exact. For larger ones the standard error is 1 / sqrt of this, 4.4 %.
 pub(super) const EXACT_VALUES: usize = 512;
+/// The values after the end of a late event's window take places in its sample. There is no estimate if they
+/// leave fewer than these, for which the standard error is 6.3 %.
+const MIN_SAMPLED: usize = EXACT_VALUES / 2 - 1;
 /// Up to this many occurrences are compared with each other, without a hash table.
 const MAX_PAIRWISE: usize = 8;
 /// A large set is sampled whenever its length reaches a multiple of this.
@@ -109,7 +112,8 @@ impl<'a, const N: usize> Occurrences<'a, N> {
         Some(from + self.items.get(from..)?.iter().position(|item| hash_of(item) == hash)?)
     }
 
-    /// The number of different values in a window; `None` if the window reaches the cut-off.
+    /// The number of different values in a window; `None` if the window reaches the cut-off, or has too
+    /// small a part of the sample.
     fn distinct(self, window: Window) -> Option<i64> {
         // Occurrences after the window's end are included here, because they decide what sampling has
         // dropped.
@@ -117,6 +121,9 @@ impl<'a, const N: usize> Occurrences<'a, N> {
         if !since_start.is_exact() {
             // The sample covers the fraction `threshold / ALL` of all hashes.
             let Sketch { threshold, sampled } = Sketch::of(since_start, window.until);
+            if threshold < ALL && sampled < MIN_SAMPLED {
+                return None;
+            }
             return (sampled as u64 * ALL).checked_div(threshold).map(|estimate| estimate as i64);
         }
 

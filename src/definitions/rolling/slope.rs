@@ -124,12 +124,14 @@ pub(super) fn sample(series: &SeriesPlan, row: &RowInput<'_>, time: i64) -> Resu
     Ok(point.map(f64::to_le_bytes))
 }
 
-/// Adds the features of a series of points to `out`, for windows that end at `until`.
+/// Adds the features of a series of points to `out`, for windows that end at `until`. Returns whether they
+/// are left out, because a tile has events on both sides of that time.
 #[inline(never)]
-pub(super) fn read(series: &SeriesPlan, timeline: &Timeline<'_>, until: i64, out: &mut Features<'_>) {
+pub(super) fn read(series: &SeriesPlan, timeline: &Timeline<'_>, until: i64, out: &mut Features<'_>) -> bool {
     // The features are ordered by the length of their windows, so one scan serves them all.
-    let mut scan = Scan::<Regression>::new(timeline, until);
+    let Some(mut scan) = Scan::<Regression>::new(timeline, until) else { return true };
     for feature in &series.features {
         out.push(feature.column, scan.back_to(until - feature.window_ms).slope(series));
     }
+    false
 }

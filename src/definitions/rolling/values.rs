@@ -3,8 +3,9 @@
 //! bytes.
 //!
 //! The series keeps only the values that a window can begin or end with. The newest events are kept exactly.
-//! Older ones are thinned out: a value is dropped if its neighbours are no further apart than
-//! [`Timeline::tile_ms`], the step in which the old edge of a window may move.
+//! For `first`, older ones are thinned out: a value is dropped if its neighbours are no further apart than
+//! [`Timeline::tile_ms`], the step in which the old edge of a window may move. The new edge must not move, so
+//! for `last` a [`GAP`] takes the place of the older ones, and a feature that reaches it is missing.
 
 use std::cmp::Ordering;
 
@@ -12,10 +13,14 @@ use embergrid_base::row::{Kind, ListRef, Scalar, VectorRef};
 use embergrid_types::Timestamp;
 
 use super::{
-    layout::SeriesKind,
+    event::MAX_SAMPLE_BYTES,
     provenance::{self, Tag},
     timeline::{Sample, Timeline, Window, push_section, push_value, take_section},
 };
+
+/// The marker that ends a series of `last` which has dropped values up to the marker's time. It is longer than
+/// any value, and does not begin with a valid provenance.
+pub(super) const GAP: &[u8] = &[0xff; MAX_SAMPLE_BYTES + 1];
 
 /// Packs a value and passes its bytes to `with`, which avoids an allocation. Null and NaN are passed as
 /// `None`.
@@ -55,34 +60,56 @@ pub(super) fn take<'a>(timeline: &Timeline<'_>, rest: &mut &'a [u8]) -> Option<S
     Some(Sample { time, value: take_section(rest) })
 }
 
-/// The first or the last value of a window, by the kind of the series.
+/// The first value of a window, or `Some(None)` if the window is empty. `None` if all its values may have been
+/// thinned out.
 #[inline]
-pub(super) fn find<'a>(timeline: &Timeline<'a>, window: Window) -> Option<&'a [u8]> {
+pub(super) fn first<'a>(timeline: &Timeline<'a>, window: Window) -> Option<Option<&'a [u8]>> {
     let mut rest = timeline.bytes;
-    let mut found = None;
+    let mut oldest = None;
+    let mut count = 0;
     while let Some(sample) = take(timeline, &mut rest)
         && sample.time > window.after
     {
-        if sample.time <= window.until {
-            found = Some(sample.value);
-            if timeline.series.kind == SeriesKind::Last {
-                break;
-            }
-        }
+        oldest = Some(sample);
+        count += 1;
     }
-    found
+
+    let Some(oldest) = oldest else { return Some(None) };
+    if oldest.time <= window.until {
+        return Some(Some(oldest.value));
+    }
+
+    // If the lateness is far longer than the window, the whole window fits between two thinned values.
+    let may_be_thinned =
+        count >= timeline.series.keep && oldest.time - window.after <= timeline.tile_ms(oldest.time);
+    if may_be_thinned { None } else { Some(None) }
 }
 
-/// Appends the series in `timeline` to `out`, with the sample added. The result is packed for the newest time
-/// of `next`, and for its lateness: the time by which an event may be behind the newest and still get
-/// features.
-pub(super) fn fold<'a>(
+/// The last value of a window, or `Some(None)` if the window is empty. `None` if it may have been dropped.
+#[inline]
+pub(super) fn last<'a>(timeline: &Timeline<'a>, window: Window) -> Option<Option<&'a [u8]>> {
+    let mut rest = timeline.bytes;
+    while let Some(sample) = take(timeline, &mut rest)
+        && sample.time > window.after
+    {
+        if sample.value == GAP {
+            return None;
+        }
+        if sample.time <= window.until {
+            return Some(Some(sample.value));
+        }
+    }
+    Some(None)
+}
+
+/// Appends the series of `first` in `timeline` to `out`, with the sample added. The result is packed for the
+/// newest time and the lateness of `next`.
+pub(super) fn fold_first<'a>(
     timeline: &Timeline<'a>,
     next: &Timeline<'_>,
     mut sample: Option<Sample<'a>>,
     out: &mut Vec<u8>,
 ) {
-    let kind = next.series.kind;
     let mut rest = timeline.bytes;
     let mut older = take_merged(timeline, &mut rest, &mut sample, next.floor());
     // The number of values that were kept so far, and the time of the last of them.
@@ -90,17 +117,10 @@ pub(super) fn fold<'a>(
     let mut newer_time = next.newest;
 
     while let Some(current) = older {
-        if kind == SeriesKind::Last && current.time <= next.settled() {
-            // This value is older than the lateness, so no window can end before it, and no older value can
-            // be a window's last.
-            push(current, next, out);
-            return;
-        }
-
         older = take_merged(timeline, &mut rest, &mut sample, next.floor());
         if let Some(older) = older {
             // Of equal times, only the value that was admitted first can begin a window.
-            if kind == SeriesKind::First && older.time == current.time {
+            if older.time == current.time {
                 continue;
             }
             // The neighbours are close enough to stand in for this value.
@@ -112,6 +132,32 @@ pub(super) fn fold<'a>(
         push(current, next, out);
         rank += 1;
         newer_time = current.time;
+    }
+}
+
+/// Like [`fold_first`], for the series of `last`.
+pub(super) fn fold_last<'a>(
+    timeline: &Timeline<'a>,
+    next: &Timeline<'_>,
+    mut sample: Option<Sample<'a>>,
+    out: &mut Vec<u8>,
+) {
+    let mut rest = timeline.bytes;
+    let mut rank = 0;
+
+    while let Some(current) = take_merged(timeline, &mut rest, &mut sample, next.floor()) {
+        // No window ends before a settled value, so no older value can be a window's last.
+        if current.time <= next.settled() {
+            push(current, next, out);
+            return;
+        }
+        if rank > next.max_exact() || current.value == GAP {
+            push(Sample { value: GAP, ..current }, next, out);
+            return;
+        }
+
+        push(current, next, out);
+        rank += 1;
     }
 }
 

@@ -410,7 +410,8 @@ impl Packer {
             }
             SeriesKind::Points => numbers::fold::<Regression>(timeline, &next, sample, out),
             SeriesKind::Set => set::fold(timeline, &next, sample, out),
-            SeriesKind::First | SeriesKind::Last => values::fold(timeline, &next, sample, out),
+            SeriesKind::First => values::fold_first(timeline, &next, sample, out),
+            SeriesKind::Last => values::fold_last(timeline, &next, sample, out),
             SeriesKind::Recent { n, .. } => recent::fold(n as usize, timeline, &next, sample, out),
         });
     }

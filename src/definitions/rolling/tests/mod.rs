@@ -1,5 +1,6 @@
 //! Window states against a plain list of all events.
 
+mod late;
 mod lists;
 mod recent;
 mod sensors;
@@ -339,7 +340,8 @@ fn no_window_state_is_longer_than_its_definition_allows() {
         let times = (0..500).map(|at| at * HOUR / 20).chain((0..500).map(|at| 25 * HOUR + at * 7_000));
         for time in times {
             entity.add(time, Some(time as f64));
-            longest = longest.max(entity.state.len());
+            // The bound leaves out the header and the lengths of the sections.
+            longest = longest.max(entity.state.len() - 16);
         }
         assert!((allowed / 20..allowed).contains(&longest), "{aggregate}: {longest} of {allowed}");
     }

@@ -140,6 +140,16 @@ fn a_read_that_is_too_late_for_the_other_map_is_missed_until_a_recompute() {
 }
 
 #[test]
+fn a_read_that_too_many_events_have_overtaken_is_missed() {
+    let mut map = Payments::with_logins(&[TIMED, &by_card()]);
+    for login in 0..300 {
+        map.log_in(&format!("a{login}"), login - 300, PutMode::Always);
+    }
+    assert_eq!(map.pay("a1", &[("time", at(-201))]), ["a1 own=true own_tries=100"]);
+    assert_eq!(map.pay("a2", &[("time", at(-290))]), ["MissedRead(\"own\")", "a2 missed:own"]);
+}
+
+#[test]
 fn a_map_without_an_event_time_reads_as_of_now() {
     let mut map = Payments::with_logins(&[&by_card()]);
     map.log_in("a1", 0, PutMode::Always);
