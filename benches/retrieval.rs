@@ -1,7 +1,7 @@
 //! Point-in-time retrieval of a million pairs over five million events, beside a backfill of the same map.
 //!
-//! The goal is that the retrieval takes at most twice as long, so that the ratio is at least 0.5. The backfill
-//! is that of `job backfill --recompute`, which computes the features of all rows.
+//! The goal is that the retrieval takes at most twice as long, so that the ratio is at least 0.5. The
+//! backfill is that of `job backfill --recompute`, which computes the features of all rows.
 
 mod harness;
 
@@ -75,10 +75,10 @@ fn load(node: &Server, events: u64) {
         writeln!(rows, "{id},{card},{merchant},{time},{}", random.u32(1..500)).expect("a string grows");
     }
 
-    let folder = tempfile::tempdir().expect("a temporary folder");
+    let directory = tempfile::tempdir().expect("a temporary directory");
     let write = |name: &str, text: &str| {
-        let path = folder.path().join(name);
-        fs::write(&path, text).expect("the folder is writable");
+        let path = directory.path().join(name);
+        fs::write(&path, text).expect("the directory is writable");
         path.display().to_string()
     };
     node.command(&["apply", "-f", &write("payments.toml", PAYMENTS)]);
@@ -86,6 +86,7 @@ fn load(node: &Server, events: u64) {
 }
 
 /// The seconds of a backfill of all rows.
+#[allow(clippy::disallowed_methods, reason = "a bench reads the clock")]
 fn backfill(node: &Server) -> f64 {
     let start = Instant::now();
     let done = node.command(&["job", "backfill", "payments", "--recompute"]);
@@ -94,6 +95,7 @@ fn backfill(node: &Server) -> f64 {
 }
 
 /// The seconds of a retrieval for random entities at random times.
+#[allow(clippy::disallowed_methods, reason = "a bench reads the clock")]
 fn retrieve(node: &Server, events: u64, entity: &str, events_per_entity: u64) -> f64 {
     let mut random = fastrand::Rng::with_seed(2);
     let pair =

@@ -86,8 +86,8 @@ pub struct Job {
     pub done: Option<u64>,
     /// Rows that could not be processed.
     pub rejected: Option<u64>,
-    /// Selected rows that keep their scores, because a decision rests on them or a window counts them. They are
-    /// not in `total`. Absent if there are none, and without the grant `read`.
+    /// Selected rows that keep their scores, because a decision rests on them or a window counts them. They
+    /// are not in `total`. Absent if there are none, and without the grant `read`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kept_for_decisions: Option<u64>,
     /// Rows in which a correction has changed a value that windows have counted. Live windows keep the old

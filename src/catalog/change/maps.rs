@@ -103,7 +103,8 @@ fn inherit_column_properties(catalog: &Catalog, file: &mut MapFile, dropped: &[S
     let mut columns = requested.columns().to_vec();
 
     // A score keeps its type if the file has a narrower one, unless it is dropped. The type in an export
-    // follows from the library of the model that first wrote the column, and a wider column takes every model.
+    // follows from the library of the model that first wrote the column, and a wider column takes every
+    // model.
     for score in columns.iter_mut().filter(|column| column.is_score && !dropped.contains(&column.name)) {
         if let Some(stored) = present.named(&score.name)
             && score.lost_by(stored).is_none()

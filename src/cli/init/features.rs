@@ -21,8 +21,8 @@ pub(super) struct Features {
     pub(super) inputs: Vec<Input>,
     /// The feature that is the key of the rows, if the model reads it.
     pub(super) key: Option<String>,
-    /// The columns of lists that share an input of floats with another. An input takes only one list, so these
-    /// become vectors if they can.
+    /// The columns of lists that share an input of floats with another. An input takes only one list, so
+    /// these become vectors if they can.
     crowded_lists: Vec<String>,
 }
 

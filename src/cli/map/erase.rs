@@ -28,8 +28,8 @@ pub(super) struct Erase {
     /// Up to 1,000 entities to erase, such as card ids.
     #[arg(required = true, allow_negative_numbers = true, value_name = "VALUE")]
     values: Vec<String>,
-    /// The kind of entity, such as `merchant`, or the key of a lookup. In a map without rolling features, name
-    /// a column [default: the affinity column, or else the key].
+    /// The kind of entity, such as `merchant`, or the key of a lookup. In a map without rolling features,
+    /// name a column [default: the affinity column, or else the key].
     #[arg(long, value_name = "ENTITY")]
     entity: Option<String>,
     /// Also erase an entity of another kind and all its rows, such as `email=ida@example.org`. Can be

@@ -94,8 +94,8 @@ impl Export {
     }
 }
 
-/// Awaits the `writing` of an output file. A signal ends it with an error, because it would otherwise leave the
-/// temporary file behind.
+/// Awaits the `writing` of an output file. A signal ends it with an error, because it would otherwise leave
+/// the temporary file behind.
 pub(super) async fn interruptible<T>(
     output: &OutputFile,
     path: &Path,
@@ -114,7 +114,8 @@ pub(super) async fn interruptible<T>(
     }
 }
 
-/// Writes an encoded line or row group. Values are untrusted, so control characters are escaped on a terminal.
+/// Writes an encoded line or row group. Values are untrusted, so control characters are escaped on a
+/// terminal.
 pub(super) fn emit(out: &mut impl Write, bytes: &[u8], is_terminal: bool) -> io::Result<()> {
     if !is_terminal || bytes.is_empty() {
         return out.write_all(bytes);

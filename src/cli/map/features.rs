@@ -18,8 +18,7 @@ use crate::{command_env::CommandEnv, failure::Result};
 /// With `--from`, each row of the file gets the features that its entity had at its time. They are computed
 /// from the events and labels that were known strictly before then.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  embergrid map features payments card-17\n  \
-                        embergrid map features payments --from cards.csv -o training.parquet")]
+#[command(after_help = "Example:\n  embergrid map features payments card-17")]
 pub(super) struct Features {
     /// The map's name.
     map: String,

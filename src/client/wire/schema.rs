@@ -161,13 +161,14 @@ mod tests {
         assert_eq!(present_schema(&wire[..1]), Ok(Some(Arc::new(first))));
         assert_eq!(present_schema(&wire), Ok(Some(Arc::new(second.clone()))));
 
-        // One column is dropped, one is dropped and added again, and one is widened.
+        // Three columns are dropped, one is dropped and added again, and one is widened.
         let columns = vec![
             Column::new("amount", Kind::F64),
             Column::new("country", Kind::I64).nullable(),
             Column::score("fraud", Kind::F64),
         ];
-        let third = second.evolve(SchemaId(6), columns, &["embedding".into(), "country".into()]).unwrap();
+        let dropped = ["embedding", "seen", "tags", "country"].map(String::from);
+        let third = second.evolve(SchemaId(6), columns, &dropped).unwrap();
         assert_eq!(present_schema(&schema_chain(&third)), Ok(Some(Arc::new(third))));
         assert_eq!(present_schema(&[]), Ok(None));
     }

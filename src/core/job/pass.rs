@@ -86,8 +86,8 @@ impl Pass {
         error.is_transient() || error.class == Class::Conflict
     }
 
-    /// The most rows in the next batch. A live write may have to wait for one batch at its primary and for one
-    /// at its backup, so batches are short while there are any.
+    /// The most rows in the next batch. A live write may have to wait for one batch at its primary and for
+    /// one at its backup, so batches are short while there are any.
     pub(super) fn batch_rows(&self) -> usize {
         if self.host.has_live_requests() {
             self.max_batch_rows.min(SHORT_BATCH_ROWS)

@@ -10,8 +10,8 @@ use super::{Access, Batch, Join, Plan};
 type Step = (&'static str, String);
 
 /// Describes a query as a result with a row for each step, and the text columns `step` and `detail`. `map` is
-/// `None` for a query without `FROM`. If `plan` is that of a subquery, `outer` is that of the statement around
-/// it.
+/// `None` for a query without `FROM`. If `plan` is that of a subquery, `outer` is that of the statement
+/// around it.
 pub fn explain(
     plan: &Plan,
     outer: Option<&Plan>,

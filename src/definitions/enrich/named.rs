@@ -59,8 +59,8 @@ pub struct NamedFeature {
 pub struct Coverage {
     /// The number of leading series that need no backfill. The features of the others are missing.
     pub ready: usize,
-    /// The column of each feature that lacks some events, with the time from which its window no longer reaches
-    /// back to them. The feature is missing before that time.
+    /// The column of each feature that lacks some events, with the time from which its window no longer
+    /// reaches back to them. The feature is missing before that time.
     pub complete_from: Vec<(usize, Timestamp)>,
 }
 

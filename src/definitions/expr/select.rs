@@ -87,8 +87,8 @@ pub enum Staged<T, P> {
 impl Select {
     /// Resolves the names of a statement, and checks its types.
     ///
-    /// A [subquery](ParsedSelect::subquery) is compiled by a call of its own, and selects only the packed keys
-    /// of its rows. The statement around it must be run on the rows with these keys, and on no others.
+    /// A [subquery](ParsedSelect::subquery) is compiled by a call of its own, and selects only the packed
+    /// keys of its rows. The statement around it must be run on the rows with these keys, and on no others.
     ///
     /// # Errors
     /// `invalid` for an unknown name, a wrong type, a misplaced aggregate, or a column that is neither

@@ -1,9 +1,9 @@
 //! *Feedback features*: rolling features that read the scores or decisions of earlier events, such as the
 //! number of a card's declines in the last hour (protocol rule 118).
 //!
-//! Their window states are like any others. Only their events differ: those are complete once the row has been
-//! scored and decided, when it is too late to reject the write. So a feedback feature skips an event on which
-//! its expressions fail.
+//! Their window states are like any others. Only their events differ: those are complete once the row has
+//! been scored and decided, when it is too late to reject the write. So a feedback feature skips an event on
+//! which its expressions fail.
 //!
 //! Numbered rules are those of `src/docs/internals/protocol.md`.
 

@@ -49,8 +49,8 @@ impl Plan {
         self.complete_from(series, horizon).filter(move |(_, from)| time < *from).map(|(column, _)| column)
     }
 
-    /// The columns of the features in these series, each with the time from which its window no longer reaches
-    /// back to `horizon`.
+    /// The columns of the features in these series, each with the time from which its window no longer
+    /// reaches back to `horizon`.
     pub fn complete_from(
         &self,
         series: Range<usize>,

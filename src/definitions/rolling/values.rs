@@ -18,8 +18,8 @@ use super::{
     timeline::{Sample, Timeline, Window, push_section, push_value, take_section},
 };
 
-/// The marker that ends a series of `last` which has dropped values up to the marker's time. It is longer than
-/// any value, and does not begin with a valid provenance.
+/// The marker that ends a series of `last` which has dropped values up to the marker's time. It is longer
+/// than any value, and does not begin with a valid provenance.
 pub(super) const GAP: &[u8] = &[0xff; MAX_SAMPLE_BYTES + 1];
 
 /// Packs a value and passes its bytes to `with`, which avoids an allocation. Null and NaN are passed as
@@ -60,8 +60,8 @@ pub(super) fn take<'a>(timeline: &Timeline<'_>, rest: &mut &'a [u8]) -> Option<S
     Some(Sample { time, value: take_section(rest) })
 }
 
-/// The first value of a window, or `Some(None)` if the window is empty. `None` if all its values may have been
-/// thinned out.
+/// The first value of a window, or `Some(None)` if the window is empty. `None` if all its values may have
+/// been thinned out.
 #[inline]
 pub(super) fn first<'a>(timeline: &Timeline<'a>, window: Window) -> Option<Option<&'a [u8]>> {
     let mut rest = timeline.bytes;

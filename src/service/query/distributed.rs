@@ -109,8 +109,8 @@ impl<S: Scanner> DistributedScan<S> {
         Ok(scan)
     }
 
-    /// Ends the present scan, and runs another one as the same query: with the same entry in the registry, and
-    /// the same reservation. No rows may have left for the client yet.
+    /// Ends the present scan, and runs another one as the same query: with the same entry in the registry,
+    /// and the same reservation. No rows may have left for the client yet.
     pub(super) fn continue_with(&mut self, scan: CompiledScan<S>) -> Result<()> {
         // A scan that has reached its limit may still have reads in flight. This cancels them.
         self.reads = JoinSet::new();

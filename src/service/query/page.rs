@@ -57,8 +57,8 @@ const MAX_PARTITION_STEPS: u64 = 64 * SLICE_STEPS;
 /// The steps after which the cost of a partition's rows is known well enough. The first rows cost more,
 /// because they create the groups.
 const TRIAL_STEPS: u64 = 4 * SLICE_STEPS;
-/// The time after which a page of a scan no longer pauses for live requests, in microseconds. The node that has
-/// asked for the page waits only ten seconds, and many scans at once would use those up.
+/// The time after which a page of a scan no longer pauses for live requests, in microseconds. The node that
+/// has asked for the page waits only ten seconds, and many scans at once would use those up.
 const PAUSES_FOR_US: u64 = 1_000_000;
 /// The cost of opening a cursor, in steps. It is charged once for the cursor, and again for each of its rows.
 const OPEN_STEPS: u64 = 100;
@@ -205,8 +205,8 @@ pub(super) fn altered() -> Error {
 }
 
 /// Runs up to [`SLICES_PER_PAGE`] time slices of `work` on a blocking thread. Until `pauses_until_us` on
-/// the monotonic clock, it gives way to live requests, and ends early after a pause. `work` gets the steps of a
-/// slice, and returns whether it is done.
+/// the monotonic clock, it gives way to live requests, and ends early after a pause. `work` gets the steps of
+/// a slice, and returns whether it is done.
 pub(super) async fn in_slices<T: Send + 'static>(
     grid: Grid,
     pauses_until_us: u64,

@@ -107,7 +107,8 @@ impl Compilation {
 
         self.spec.models = models.take();
         if outer.is_some() {
-            // The phases read different features, and each must expand the subquery's `*` to the same columns.
+            // The phases read different features, and each must expand the subquery's `*` to the same
+            // columns.
             self.spec.joined = self.joined.iter().map(|windows| PinnedWindows::new(windows)).collect();
         } else if let Some(join) = plan.join() {
             self.spec.joined = join.windows().iter().map(PinnedWindows::new).collect();

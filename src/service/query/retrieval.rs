@@ -55,8 +55,8 @@ const PARALLEL: usize = 16;
 type Reply = v1::RetrieveFeaturesReply;
 
 impl Service {
-    /// Streams the features that entities had at given times. The first reply describes the result. The others
-    /// have the values of each pair once, in no order. Dropping the stream cancels the work.
+    /// Streams the features that entities had at given times. The first reply describes the result. The
+    /// others have the values of each pair once, in no order. Dropping the stream cancels the work.
     ///
     /// # Errors
     /// `invalid` if the map lacks the entity or a feature, or a time is in the future. The stream ends with
@@ -112,7 +112,8 @@ impl Service {
     }
 }
 
-/// Scans the map once for each range of entities that fits into memory, and sends the features of their pairs.
+/// Scans the map once for each range of entities that fits into memory, and sends the features of their
+/// pairs.
 async fn run_passes(
     service: Service,
     caller: Caller,

@@ -69,8 +69,8 @@ where
     })
 }
 
-/// Awaits the `sending` of a page, for a query that holds groups, sorted rows or events meanwhile. Its outcome is
-/// ignored, because the task sees by itself that the client has gone.
+/// Awaits the `sending` of a page, for a query that holds groups, sorted rows or events meanwhile. Its
+/// outcome is ignored, because the task sees by itself that the client has gone.
 pub(super) async fn unless_stalled(sending: impl Future) -> Result<()> {
     timeout(MAX_STALL, sending).await.map(drop).map_err(|_| {
         Error::deadline(format!("the client has read no rows of the result for {MAX_STALL:?}"))

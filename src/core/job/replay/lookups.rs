@@ -47,8 +47,8 @@ impl LookedUp {
     }
 }
 
-/// Adds the events of the windows that `view` looks up to the streams that its rows read, and their horizons to
-/// `expired`. The result is keyed by the ids of the windows.
+/// Adds the events of the windows that `view` looks up to the streams that its rows read, and their horizons
+/// to `expired`. The result is keyed by the ids of the windows.
 pub(super) async fn pull_looked_up(
     pass: &Pass,
     view: &MapView,

@@ -1,4 +1,5 @@
-//! Finds out which values the stored rows of a map determine, for a reader from outside it (protocol rule 67).
+//! Finds out which values the stored rows of a map determine, for a reader from outside it (protocol rule
+//! 67).
 //!
 //! A lookup of another map's windows and a point-in-time retrieval both fold the events of stored rows. While
 //! the primaries derive those events, they add every row to a [`Survey`], whatever its entity.
@@ -119,7 +120,8 @@ impl Survey {
 
         let mut complete_from = Vec::new();
         for feature in &windows.features {
-            // The values of windows over a label arrive only with that label, so an old row does not lack them.
+            // The values of windows over a label arrive only with that label, so an old row does not lack
+            // them.
             let own = if windows.on.is_none() { self.horizon(plan.inputs_of(feature.column)) } else { None };
             if let Some(horizon) = shared.max(own) {
                 let mut times = plan.complete_from(all_series.clone(), horizon);

@@ -1,9 +1,9 @@
 //! The time before which a map's events had no scores or decisions (protocol rule 118).
 //!
-//! A map may begin with *unscored* events: history, rows from before a binding, or rows whose scores a job has
-//! replaced. Windows take their scores for nulls, so a replay would count 0 declines throughout that time. A
-//! row of the map can tell from its own score that it lies there. A reader from outside the map, such as a
-//! point-in-time retrieval, needs a *horizon*: a window that reaches back to that time is missing.
+//! A map may begin with *unscored* events: history, rows from before a binding, or rows whose scores a job
+//! has replaced. Windows take their scores for nulls, so a replay would count 0 declines throughout that
+//! time. A row of the map can tell from its own score that it lies there. A reader from outside the map, such
+//! as a point-in-time retrieval, needs a *horizon*: a window that reaches back to that time is missing.
 //!
 //! A later event without a score, such as one whose model was too slow, does not move the horizon. The live
 //! window has taken that score for a null too.
@@ -59,8 +59,8 @@ impl ScoreSurvey {
         times.last_unscored = times.last_unscored.max(added.last_unscored);
     }
 
-    /// The horizon of the features that read a column. `None` if its first event has a score, and for a column
-    /// that holds no scores.
+    /// The horizon of the features that read a column. `None` if its first event has a score, and for a
+    /// column that holds no scores.
     pub(super) fn horizon(&self, column: usize) -> Option<Timestamp> {
         let Times { first_scored, first_unscored, last_unscored } = *self.0.get(&column)?;
         if first_scored < first_unscored {

@@ -61,8 +61,8 @@ pub(crate) struct WindowReplay {
     /// The rows of all added partitions, one partition after the other.
     rows: Vec<ReplayedRow>,
     partitions: Vec<ReplayedPartition>,
-    /// The horizons of the map, its sections and the windows that it looks up, merged over all partitions that
-    /// were read so far.
+    /// The horizons of the map, its sections and the windows that it looks up, merged over all partitions
+    /// that were read so far.
     horizons: Horizons,
     /// The windows of other maps that the present range of streams reads, by their ids.
     looked_up: BTreeMap<MapId, LookedUp>,

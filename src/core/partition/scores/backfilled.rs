@@ -32,9 +32,10 @@ pub(crate) enum ReplayMode {
 /// computed. The computed columns are evaluated again, and their errors are added to `incidents`.
 ///
 /// Decisions stay, and so do the scores that they rest on or that windows count. All become stale if their
-/// inputs change. In the mode `Fill`, other scores whose inputs change are void and owed again, as are the later scores that were
-/// computed from them. A recompute leaves those scores to `job score`. So does a redefinition, which counts
-/// as a correction: the scores that have read the old values stay, and become stale.
+/// inputs change. In the mode `Fill`, other scores whose inputs change are void and owed again, as are the
+/// later scores that were computed from them. A recompute leaves those scores to `job score`. So does a
+/// redefinition, which counts as a correction: the scores that have read the old values stay, and become
+/// stale.
 pub(crate) fn with_features(
     map: &MapView,
     old: &Record,

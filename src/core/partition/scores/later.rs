@@ -114,8 +114,8 @@ impl MapView {
     /// The row without the later scores that depend on the columns that are about to be replaced. The row is
     /// flagged as unscored, so the primary computes them again.
     ///
-    /// A [fixed](Self::has_fixed_scores) later score stays and becomes stale, unless `includes_decided` is set.
-    /// A decision that rests on it becomes stale in either case.
+    /// A [fixed](Self::has_fixed_scores) later score stays and becomes stale, unless `includes_decided` is
+    /// set. A decision that rests on it becomes stale in either case.
     ///
     /// # Errors
     /// `invalid` if the row is too long under the present schema.

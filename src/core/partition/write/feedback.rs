@@ -10,8 +10,9 @@
 //! 2. This stage waits until those before it are appended, and reads its features.
 //! 3. `Assemble` packs the event from the complete row, and folds it into the window state.
 //!
-//! The events of one entity are therefore scored one after the other. Their context is still read in parallel.
-//! This adds no cycle of waits, because the stage `Order` would make the event wait for the same writes.
+//! The events of one entity are therefore scored one after the other. Their context is still read in
+//! parallel. This adds no cycle of waits, because the stage `Order` would make the event wait for the same
+//! writes.
 //!
 //! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
 //! the simulator can switch on.
@@ -110,12 +111,12 @@ impl WritePath<'_> {
             write.map = map.clone();
         }
 
-        // This fails if the features make the row too long. An admitted event is stored in any case (rule 29),
-        // so they stay missing then.
+        // This fails if the features make the row too long. An admitted event is stored in any case (rule
+        // 29), so they stay missing then.
         _ = self.add_deferred_features(op, &mut write, effects);
 
-        // The wait does not count against the deadlines of the scores. Otherwise the end of a long burst would
-        // get the fallback decision.
+        // The wait does not count against the deadlines of the scores. Otherwise the end of a long burst
+        // would get the fallback decision.
         op.score_from_us = self.log.env.now.mono_us;
         Next::Go(Stage::Compute(write))
     }

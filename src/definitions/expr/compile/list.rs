@@ -1,8 +1,8 @@
 //! Compiles expressions on lists: constants such as `[1, 2]`, `x IN list` and the functions of lists.
 //!
 //! A constant that has only integers, or only texts, is a list, so that no id is ever rounded. It adapts to
-//! its context as other literals do: `[1, 2]` becomes a vector beside a vector, and `[]` takes the type of the
-//! list beside it.
+//! its context as other literals do: `[1, 2]` becomes a vector beside a vector, and `[]` takes the type of
+//! the list beside it.
 
 use embergrid_base::row::{ListBuf, ListKind, ListRef};
 use embergrid_types::{Error, Result};

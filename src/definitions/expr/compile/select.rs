@@ -249,7 +249,7 @@ pub(super) fn select_list<'a>(
     // A name is qualified only if it would be ambiguous, so that its text equals what a user would write.
     let term_of = |source: &str, name: &str| {
         let features = joined.iter().filter(|feature| feature.name == name).count();
-        if features > 1 || (features == 1 && map_names.iter().any(|column| *column == name)) {
+        if features > 1 || (features == 1 && map_names.contains(&name)) {
             let tree = ast::Expr::CompoundIdentifier(vec![Ident::new(source), Ident::new(name)]);
             return Term { tree: Arc::new(tree), text: format!("{source}.{name}").into() };
         }
@@ -328,7 +328,8 @@ fn over_groups<'s>(
     let mut node = expr.node().clone();
     replace_keys(&mut node, keys);
 
-    // `random()` reads the key of the row, but an error should not blame a column that the text does not name.
+    // `random()` reads the key of the row, but an error should not blame a column that the text does not
+    // name.
     let is_random = |node: &Node| matches!(node, Node::Call { function: Function::Random { .. }, .. });
     if node.any(|node| is_random(node) && node.any(Node::reads_row)) {
         return Err(None);
@@ -511,8 +512,8 @@ impl Compiler<'_> {
         Ok(Some(condition))
     }
 
-    /// Divides the terms of a condition that `AND` connects. Returns first those without a node that `is_late`,
-    /// which can be tested before the values of such nodes are known, and then the others.
+    /// Divides the terms of a condition that `AND` connects. Returns first those without a node that
+    /// `is_late`, which can be tested before the values of such nodes are known, and then the others.
     pub(super) fn split_condition(
         &self,
         condition: &Predicate,

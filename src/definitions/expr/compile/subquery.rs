@@ -3,11 +3,12 @@
 //!
 //! The first phase is the subquery without its select list: it finds the keys of at most `n` rows. The second
 //! is the outer statement, which reads the rows with these keys where they are stored. So no value travels
-//! between the phases. Where the outer statement names a column of the subquery, the expression of that column
-//! is compiled in its place, as a database expands a view.
+//! between the phases. Where the outer statement names a column of the subquery, the expression of that
+//! column is compiled in its place, as a database expands a view.
 //!
 //! A row may be written between the phases. The second one therefore tests the subquery's condition again, so
-//! that all values of a result row come from one version of the row, and that version satisfies the condition.
+//! that all values of a result row come from one version of the row, and that version satisfies the
+//! condition.
 
 use std::cell::Cell;
 
@@ -177,7 +178,8 @@ impl<'a> Compiler<'a> {
         Ok(Filters { before_models, after_models })
     }
 
-    /// Compiles the subquery's `ORDER BY`, for an outer statement that has none. `aliases` are the subquery's.
+    /// Compiles the subquery's `ORDER BY`, for an outer statement that has none. `aliases` are the
+    /// subquery's.
     pub(super) fn subquery_order(
         &self,
         subquery: &Subquery<'_>,

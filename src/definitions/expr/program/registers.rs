@@ -3,8 +3,8 @@
 //!
 //! A register is a run of 64-bit words: two masks with a bit for each lane, and then the bits of the value in
 //! each lane. This covers the *primitive* values: bools, integers, timestamps and floats. All other values,
-//! such as texts, are kept in a separate table. The words are `Cell`s, so that an instruction can write one register
-//! while it reads others.
+//! such as texts, are kept in a separate table. The words are `Cell`s, so that an instruction can write one
+//! register while it reads others.
 //!
 //! The first registers hold the primitive columns that the program reads, which are loaded once for the
 //! batch.

@@ -5,8 +5,9 @@
 //! catalog and checked there. The set is then proposed with the versions of the resources that the preview
 //! has seen. If another request has changed one of them meanwhile, the apply starts over.
 //!
-//! Before an apply changes a map, [`stored_rows`] works out what that means for the stored rows, and [`trial`]
-//! tries the new definitions on them. An empty map that cannot change in place is left to [`recreation`].
+//! Before an apply changes a map, [`stored_rows`] works out what that means for the stored rows, and
+//! [`trial`] tries the new definitions on them. An empty map that cannot change in place is left to
+//! [`recreation`].
 
 mod assumed;
 pub(crate) mod recreation;

@@ -2,8 +2,8 @@
 //!
 //! A retrieval is a replay whose reads come from a client, and count as no events. Each *pair* of an entity
 //! and a time is a read in the entity's [stream](Streams). The events of the stored rows are added, and the
-//! stream is folded with the code of the live path. A pair sees the events that were known strictly before its
-//! time.
+//! stream is folded with the code of the live path. A pair sees the events that were known strictly before
+//! its time.
 //!
 //! An entity may have several *window states* (summaries of its events), as when one counts rows and another
 //! one labels. They share one stream here, so that all features of a pair are computed in the same pass.
@@ -96,8 +96,8 @@ pub struct Retrieval {
 }
 
 impl Retrieval {
-    /// Checks a request at cluster time `now`. The retrieval holds up to `budget` bytes of reads and events at
-    /// a time, or fewer if `reserve` does not grant so many.
+    /// Checks a request at cluster time `now`. The retrieval holds up to `budget` bytes of reads and events
+    /// at a time, or fewer if `reserve` does not grant so many.
     ///
     /// # Errors
     /// `invalid` if the map lacks the entity or a feature, a feature awaits its backfill, or a time is in

@@ -125,14 +125,15 @@ impl RetrievalScan {
 
 /// The time after which pairs see an event, in microseconds.
 ///
-/// It is never before the event time. A writer's clock may be ahead of the cluster's, and a pair with the time
-/// of such an event would otherwise count the very event that it asks about.
+/// It is never before the event time. A writer's clock may be ahead of the cluster's, and a pair with the
+/// time of such an event would otherwise count the very event that it asks about.
 fn known_us(is_history: bool, time_ms: i64, admitted_us: i64) -> i64 {
     let time_us = Timestamp(time_ms).as_micros();
     if is_history { time_us } else { time_us.max(admitted_us) }
 }
 
-/// A Bloom filter of streams, with one hash function. It keeps most events that no pair needs off the network.
+/// A Bloom filter of streams, with one hash function. It keeps most events that no pair needs off the
+/// network.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct StreamFilter(Vec<u64>);
 

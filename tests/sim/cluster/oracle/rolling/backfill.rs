@@ -172,7 +172,8 @@ impl Ledger {
         let payment = &rows[at].1;
         let mut values = expected(stage, &earlier, payment);
 
-        // A row that was answered without a score cannot be told from history, and gets no feature over scores.
+        // A row that was answered without a score cannot be told from history, and gets no feature over
+        // scores.
         for (value, feature) in values.iter_mut().zip(payments::STAGES[stage]) {
             if feature.of == Input::Risk && payment.value(Input::Risk).is_none() {
                 *value = None;
