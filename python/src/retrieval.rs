@@ -1,7 +1,7 @@
 //! Point-in-time retrieval for Python: two columns of a frame in, and the columns of the features out.
 
 use embergrid_base::row::to_timestamp;
-use embergrid_client::{Map, Pairs, Result, RetrieveOptions, Retrieved, TimeUnit};
+use embergrid_client::{Map, Pairs, Result, RetrieveOptions, TimeUnit};
 use pyo3::prelude::*;
 
 use crate::{
@@ -40,7 +40,7 @@ pub(crate) async fn retrieve(
         columns: transpose(retrieved.columns(), &values),
         entity: retrieved.entity().name.clone(),
         time_column: retrieved.time_column().to_owned(),
-        warning: Retrieved::warning(retrieved.incomplete()),
+        warning: retrieved.caveats().warning(),
     })
 }
 

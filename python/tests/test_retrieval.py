@@ -5,6 +5,7 @@ import json
 import os
 import subprocess
 import time
+import warnings
 
 import duckdb
 import numpy as np
@@ -151,6 +152,19 @@ def test_old_rows_that_were_written_live_need_history(grid, name):
     assert payments.get_features(3, at=pd.Timestamp.now("UTC"))["n"] == 0
     with pytest.raises(embergrid.InvalidError, match=r"the requested time .* is in the future"):
         payments.get_features(3, at=NOW + DAY)
+
+
+def test_old_rows_that_were_written_live_after_history_are_warned_about(grid, name):
+    payments = create(grid, name)
+    past = pd.DataFrame({"id": [1, 2], "card": 1, "shop": "a", "amount": 1.0, "time": [START, START + 2 * HOUR]})
+    payments.put_all(past.head(1), history=True)
+    payments.put_all(past.tail(1))
+
+    pairs = pd.DataFrame({"card": [1, 1, 1, 2], "time": START + pd.to_timedelta([1, 2, 3, 3], unit="h")})
+    with pytest.warns(UserWarning, match="^1 of the rows do not count earlier events.*history=True"):
+        assert list(payments.get_features(pairs)["n"]) == [1, 1, 1, 0]
+    with warnings.catch_warnings(action="error"):
+        assert list(payments.get_features(pairs, history=True)["n"]) == [1, 1, 2, 0]
 
 
 def test_values_that_the_rows_do_not_determine_are_missing(grid, name):

@@ -127,7 +127,7 @@ pub use sql::{SqlBatch, SqlRows};
 pub use statement::Statement;
 pub use subscription::{Event, EventKind, Subscribe, Subscription};
 pub use tls::Tls;
-pub use wire::{Pairs, Retrieved};
+pub use wire::{Caveats, Pairs, Retrieved};
 pub use write::{Put, Removed};
 
 /// Compiles the example in the README.

@@ -68,7 +68,10 @@ impl Map {
     }
 
     /// Collects all replies to one request.
-    async fn retrieve_part(&self, request: &v1::RetrieveFeaturesRequest) -> Result<Vec<v1::RetrieveFeaturesReply>> {
+    async fn retrieve_part(
+        &self,
+        request: &v1::RetrieveFeaturesRequest,
+    ) -> Result<Vec<v1::RetrieveFeaturesReply>> {
         let mut attempts = 1;
         loop {
             let opening = self.client().call_idempotent(|channel| {

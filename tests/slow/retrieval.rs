@@ -34,7 +34,7 @@ async fn the_features_of_past_times_are_retrieved_while_a_node_fails() {
     let mut options =
         RetrieveOptions { entity: Some("merchant".into()), history: true, ..Default::default() };
     let retrieved = soon(map.retrieve_features(pairs.clone(), &options)).await.unwrap();
-    assert_eq!((retrieved.len(), retrieved.incomplete()), (120, 0));
+    assert_eq!((retrieved.len(), retrieved.caveats().incomplete), (120, 0));
     for (id, row) in (0..120).rev().zip(retrieved.rows()) {
         let counts = |other: &i64| merchant(*other) == merchant(id) && time(id).0 - time(*other).0 < WEEK_MS;
         assert_eq!(row, [Scalar::I64((0..id).filter(counts).count() as i64), Scalar::I64(0)], "{id}");

@@ -11,7 +11,7 @@ use std::{
 
 use clap::Args;
 use embergrid_base::row::{Kind, Scalar, tuple};
-use embergrid_client::{Map, Pairs, RetrieveOptions, Retrieved};
+use embergrid_client::{Caveats, Map, Pairs, RetrieveOptions};
 use embergrid_row_files::{Encoder, Format, FrameFile, unreadable, unwritable};
 use embergrid_types::{Error, Timestamp};
 use serde_json::json;
@@ -76,7 +76,7 @@ struct Enrichment {
 #[derive(Default)]
 struct Summary {
     rows: u64,
-    incomplete: u64,
+    caveats: Caveats,
 }
 
 impl RetrievalArgs {
@@ -103,13 +103,15 @@ impl RetrievalArgs {
             }
         };
 
-        if let Some(warning) = Retrieved::warning(summary.incomplete) {
+        if let Some(warning) = summary.caveats.warning() {
             env.output.note(warning);
         }
         let Some(path) = output else { return Ok(()) };
         let shown = path.display().to_string();
         let text = format!("wrote {} rows to {shown}", count(summary.rows));
-        let object = json!({ "rows": summary.rows, "file": shown, "incomplete": summary.incomplete });
+        let Caveats { incomplete, overdue } = summary.caveats;
+        let object =
+            json!({ "rows": summary.rows, "file": shown, "incomplete": incomplete, "overdue": overdue });
         Ok(env.output.answer(&object, text)?)
     }
 
@@ -179,7 +181,7 @@ impl Enrichment {
                 values.extend(features);
                 emit(&mut out, &encoder.push(&values)?, is_terminal)?;
             }
-            summary.incomplete += retrieved.incomplete();
+            summary.caveats += retrieved.caveats();
             part = self.next_part()?;
         }
 

@@ -46,7 +46,7 @@ pub use limits::{MAX_EXECUTE_BYTES, MAX_FRAME_BYTES, MAX_OUTSTANDING, MAX_STATEM
 pub use op::OpRef;
 pub use parameters::{decode_parameters, encode_parameters};
 pub use raw::RawCodec;
-pub use retrieval::{Pairs, RetrievalPart, Retrieved};
+pub use retrieval::{Caveats, Pairs, RetrievalPart, Retrieved};
 pub(crate) use schema::{column, key_kind};
 pub use schema::{present_schema, schema_chain};
 pub use traceparent::TraceParent;

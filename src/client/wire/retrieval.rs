@@ -1,7 +1,7 @@
 //! The two ends of the call `RetrieveFeatures`: [`Pairs`] are cut into requests of bounded size, and
 //! [`Retrieved`] puts the values of the replies back into the order of the pairs.
 
-use std::ops::Range;
+use std::ops::{AddAssign, Range};
 
 use embergrid_base::row::{Column, Kind, Scalar, format_entity, from_values, tuple};
 use embergrid_types::{Error, Result, Timestamp};
@@ -118,7 +118,7 @@ impl Pairs {
             columns: Vec::new(),
             values: Vec::new(),
             rows: vec![0..0; self.len],
-            incomplete: 0,
+            caveats: Caveats::default(),
             has_bytes: self.has_bytes,
         };
         (parts, result)
@@ -145,7 +145,7 @@ pub struct Retrieved {
     values: Vec<u8>,
     /// The place of each pair's row in `values`. It is empty for a pair with a null.
     rows: Vec<Range<usize>>,
-    incomplete: u64,
+    caveats: Caveats,
     has_bytes: bool,
 }
 
@@ -173,7 +173,7 @@ impl Retrieved {
                 indices.get(*pair as usize).ok_or_else(|| Error::internal("a reply names no pair"))?;
             self.rows[*index] = start..self.values.len();
         }
-        self.incomplete += u64::from(reply.incomplete);
+        self.caveats += Caveats { incomplete: reply.incomplete.into(), overdue: reply.overdue.into() };
         Ok(())
     }
 
@@ -242,21 +242,48 @@ impl Retrieved {
         self.rows().map(|row| from_values(names().zip(row.iter().copied()))).collect()
     }
 
-    /// The number of pairs that lack a value because the stored rows do not determine it.
-    pub fn incomplete(&self) -> u64 {
-        self.incomplete
+    /// The numbers of pairs whose values may not be what you expect.
+    pub fn caveats(&self) -> Caveats {
+        self.caveats
     }
+}
 
-    /// The warning for so many [incomplete](Self::incomplete) pairs, unless there are none.
-    pub fn warning(incomplete: u64) -> Option<String> {
-        if incomplete == 0 {
-            return None;
+/// The numbers of pairs of a retrieval that the user should be warned about.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Caveats {
+    /// The pairs that lack a value because the stored rows do not determine it.
+    pub incomplete: u64,
+    /// The pairs that leave out an earlier row, which arrived more than the map's `lateness` after its event
+    /// time. Usually old rows were written without the option `history`.
+    pub overdue: u64,
+}
+
+impl Caveats {
+    /// The warning about these pairs, unless there are none.
+    pub fn warning(self) -> Option<String> {
+        let Caveats { incomplete, overdue } = self;
+        let mut warnings = Vec::new();
+        if incomplete > 0 {
+            warnings.push(format!(
+                "features are missing in {incomplete} of the rows: their windows reach back to rows that were \
+                 loaded as history and so lack a score or decision that a feature reads, to rows that are \
+                 older than a column that it reads, or to rows that have expired"
+            ));
         }
-        Some(format!(
-            "features are missing in {incomplete} of the rows: their windows reach back to rows that were \
-             loaded as history and so lack a score or decision that a feature reads, to rows that are older \
-             than a column that it reads, or to rows that have expired"
-        ))
+        if overdue > 0 {
+            warnings.push(format!(
+                "{overdue} of the rows do not count earlier events that arrived long after their event times: \
+                 to treat each event as known at its event time, use the option `history=true`"
+            ));
+        }
+        if warnings.is_empty() { None } else { Some(warnings.join("; ")) }
+    }
+}
+
+impl AddAssign for Caveats {
+    fn add_assign(&mut self, other: Caveats) {
+        self.incomplete += other.incomplete;
+        self.overdue += other.overdue;
     }
 }
 

@@ -14,8 +14,8 @@ use embergrid_catalog::{Binding, Catalog, Command, Map, RolloutChange, RolloutCo
 use embergrid_types::{Error, Result};
 
 use super::{
-    Compiled, Decider, RolloutLabel, TrafficSplit, chain, compile, computed, feedback, reasons, rollback, unstored,
-    vectors,
+    Compiled, Decider, RolloutLabel, TrafficSplit, chain, compile, computed, feedback, reasons, rollback,
+    unstored, vectors,
 };
 
 /// Compiles the bindings of one map that have a model, in topological order: each follows those whose scores

@@ -32,6 +32,8 @@ pub use self::{
     pass::Pass,
     replay::{
         events::{EventPage, EventQuery},
-        retrieval::{Retrieval, RetrievalPage, RetrievalQuery, RetrievalRequest, RetrievalScan, RetrievedBatch},
+        retrieval::{
+            Retrieval, RetrievalPage, RetrievalQuery, RetrievalRequest, RetrievalScan, RetrievedBatch,
+        },
     },
 };

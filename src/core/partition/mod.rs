@@ -124,7 +124,6 @@ pub use scores::{
 pub use timeline::Timeline;
 pub use timing::Timing;
 pub use upkeep::eviction::{Evicted, Eviction};
-pub(crate) use view::{entities::no_features, latest::LatestPlan};
 pub use view::{
     Cutover, MapView, View,
     candidate::CandidateView,
@@ -134,6 +133,7 @@ pub use view::{
     sources::SplitView,
     update_job::{UpdateJob, UpdatePlan},
 };
+pub(crate) use view::{entities::no_features, latest::LatestPlan};
 pub use write::expired_events::read_coverage;
 
 pub(crate) use self::core::attached::Attachment;

@@ -36,7 +36,7 @@ pub(super) struct EntityTimes(Vec<(Value, Value)>);
 #[derive(Serialize, JsonSchema)]
 pub(super) struct RetrievedFeatures<'a> {
     columns: Vec<FeatureColumn<'a>>,
-    /// Says why values are missing. Absent if none is.
+    /// Says why values are missing, or leave out events that arrived very late. Usually absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     warning: Option<String>,
     /// One for each pair, with a value for each column.
@@ -83,7 +83,8 @@ pub(super) async fn retrieve(call: Call) -> Result<Response> {
 }
 
 fn pairs(body: &[u8], time_unit: Option<TimeUnit>) -> Result<Pairs> {
-    let List::<&RawValue, MAX_PAIRS>(texts) = serde_json::from_slice(body).map_err(|error| malformed(&error))?;
+    let List::<&RawValue, MAX_PAIRS>(texts) =
+        serde_json::from_slice(body).map_err(|error| malformed(&error))?;
 
     let mut pairs = Pairs::default();
     for (index, text) in texts.into_iter().enumerate() {
@@ -93,7 +94,8 @@ fn pairs(body: &[u8], time_unit: Option<TimeUnit>) -> Result<Pairs> {
 }
 
 fn push_pair(pairs: &mut Pairs, text: &RawValue, time_unit: Option<TimeUnit>) -> Result<()> {
-    let Short((entity, time)) = Short::<(Value, Value)>::deserialize(text).map_err(|error| malformed(&error))?;
+    let Short((entity, time)) =
+        Short::<(Value, Value)>::deserialize(text).map_err(|error| malformed(&error))?;
     pairs.push(scalar(&entity)?, to_timestamp("time", scalar(&time)?, time_unit)?)
 }
 
@@ -120,8 +122,10 @@ fn respond(retrieved: &Retrieved) -> Result<Response> {
 
     let columns = retrieved.columns().iter();
     page.respond(&RetrievedFeatures {
-        columns: columns.map(|column| FeatureColumn { name: &column.name, r#type: column.kind.to_string() }).collect(),
-        warning: Retrieved::warning(retrieved.incomplete()),
+        columns: columns
+            .map(|column| FeatureColumn { name: &column.name, r#type: column.kind.to_string() })
+            .collect(),
+        warning: retrieved.caveats().warning(),
         rows: Vec::new(),
     })
 }

@@ -156,7 +156,9 @@ impl Scanner for SelectScanner {
     }
 
     fn plan_bytes(&self, spec: &SelectSpec) -> usize {
-        compiled_bytes(&spec.statement) + Self::compile_bytes(spec) + self.plan.select().parameter_bytes
+        compiled_bytes(&spec.statement)
+            + Self::compile_bytes(spec)
+            + self.plan.select().parameter_bytes
             + self.plan.join().map_or(0, Join::bytes)
     }
 

@@ -93,8 +93,13 @@ pub fn read(text: &str) {
         &format!("SELECT c, c FROM (SELECT {text} AS c FROM m ORDER BY c LIMIT 1)"),
     ] {
         if let Ok(Statement::Select(parsed)) = Statement::parse(text) {
-            let context =
-                SelectContext { began_under: Some(SCHEMA.id()), models: &AnyModel, predicted: &[], seed: 0, joined: &[] };
+            let context = SelectContext {
+                began_under: Some(SCHEMA.id()),
+                models: &AnyModel,
+                predicted: &[],
+                seed: 0,
+                joined: &[],
+            };
             let _ = Select::compile(&parsed, &scope.with_parameters(&parameters), &context);
         }
     }

@@ -25,7 +25,7 @@ use embergrid_types::{Error, Key, MapId, PartitionId, Result, SchemaId, Timestam
 use serde::{Deserialize, Serialize};
 
 use super::{
-    streams::{ALL_HASHES, StreamId, Streams},
+    streams::{ALL_HASHES, Position, StreamId, Streams},
     survey::Survey,
 };
 use crate::{
@@ -110,6 +110,10 @@ pub(in crate::job) struct StreamEvent {
 }
 
 impl StreamEvent {
+    pub(super) fn position(&self) -> Position {
+        Position { time: Timestamp(Event(&self.packed).time()), arrival: self.arrival }
+    }
+
     /// Wraps one of the [`section_events`] of a row.
     pub(super) fn of_section(
         view: &MapView,

@@ -59,6 +59,14 @@ pub(super) struct Position {
     pub(super) arrival: i64,
 }
 
+impl Position {
+    /// Whether it arrived more than `lateness_ms` after its event time, as old rows do that are not loaded as
+    /// history. The arrival must be a cluster time.
+    pub(super) fn is_overdue(self, lateness_ms: i64) -> bool {
+        self.arrival / 1_000 > self.time.0.saturating_add(lateness_ms)
+    }
+}
+
 impl Order {
     /// The part of a position by which this order sorts first.
     fn major(self, position: Position) -> i64 {
@@ -211,7 +219,7 @@ impl Streams {
 
     /// Adds an event, unless its stream is not open in this pass, or has no read that would see it.
     pub(in crate::job) fn add_event(&mut self, event: &StreamEvent) {
-        let position = Position { time: Timestamp(Event(&event.packed).time()), arrival: event.arrival };
+        let position = event.position();
         let Some(stream) = self.by_id.get_mut(&event.stream) else { return };
         if self.order.major(position) > stream.last_read {
             return;
@@ -274,6 +282,24 @@ impl Stream {
             };
             (major, position.time, follows_labels, arrival, key, *role)
         });
+    }
+
+    /// The number of reads that do not see an [overdue](Position::is_overdue) row from before their time. The
+    /// stream must be sorted by [`Order::Knowledge`].
+    pub(super) fn reads_before_overdue_rows(&self, lateness_ms: i64) -> u32 {
+        let mut reads = 0;
+        let mut earliest_unknown = Timestamp::LATEST;
+        for Item { position, role, .. } in self.items.iter().rev() {
+            match role {
+                Role::Read(_) => reads += u32::from(earliest_unknown < position.time),
+                Role::Creation if position.is_overdue(lateness_ms) => {
+                    earliest_unknown = earliest_unknown.min(position.time);
+                }
+                // Labels are often reported long after their stated times.
+                Role::Creation | Role::Label => {}
+            }
+        }
+        reads
     }
 
     /// Returns the role, the event time, the key of the row and the event of each item. The event of a read

@@ -150,7 +150,7 @@ fn check_requested_time(
     Err(Error::invalid(format!("the live windows cannot tell the features at {time}: {reason}")).hint(
         format!(
             "compute the features of past times from the stored rows, with `embergrid map features {} --from \
-         FILE`, `POST /v1/maps/MAP/features` or the call `RetrieveFeatures`",
+             FILE`",
             view.map.name
         ),
     ))

@@ -44,6 +44,8 @@ use crate::{
 const BATCH_BYTES: usize = 256 << 10;
 /// A retrieval fails if it gets less memory than this for its streams, because it would need too many passes.
 const MIN_BUDGET: usize = 1 << 20;
+/// A row that arrives within this many milliseconds is never overdue, even if the map's `lateness` is zero.
+const MIN_LATENESS_MS: i64 = 60_000;
 
 /// What a client asks for.
 #[derive(Debug)]
@@ -69,6 +71,8 @@ pub struct RetrievedBatch {
     pub values: Vec<u8>,
     /// How many of them lack a value because the stored rows do not determine it.
     pub incomplete: u32,
+    /// How many pairs leave out an earlier row that arrived long after its event time.
+    pub overdue: u32,
 }
 
 /// Asks for memory: the streams now take this many bytes in all.
@@ -82,6 +86,8 @@ pub struct Retrieval {
     entity: Column,
     /// The name of the map's column of event times.
     time_column: String,
+    /// A row that has arrived more than this after its event time is overdue.
+    lateness_ms: i64,
     /// The window states of the entity that have a wanted feature. Each computes only those features.
     windows: Vec<NamedWindows>,
     /// The wanted features, in the order of the result.
@@ -146,6 +152,7 @@ impl Retrieval {
             view: view.clone(),
             entity: Column::new(name.entity, kind),
             time_column: columns[plan.time].name.clone(),
+            lateness_ms: plan.layout.lateness_ms().max(MIN_LATENESS_MS),
             windows,
             outputs,
             query,
@@ -207,6 +214,10 @@ impl Retrieval {
     pub async fn add_page(&mut self, page: RetrievalPage) -> Result<()> {
         self.survey.merge(page.survey);
         for event in page.events {
+            // An overdue row is kept even if no pair sees it, so that the client can be warned.
+            if !event.is_label && event.position().is_overdue(self.lateness_ms) {
+                self.streams.keep(&event.stream);
+            }
             self.streams.add_event(&event);
             self.fit_memory()?;
             self.slice.spend(0).await;
@@ -244,6 +255,7 @@ impl Retrieval {
         for mut stream in self.streams.drain().into_values() {
             let mut states = vec![Vec::new(); self.windows.len()];
             stream.sort();
+            batch.overdue += stream.reads_before_overdue_rows(self.lateness_ms);
             for (role, time, _, event) in stream.items() {
                 if let Role::Read(pair) = role {
                     batch.pairs.push(pair);
