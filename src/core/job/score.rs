@@ -271,7 +271,7 @@ impl Scoring {
         own.is_late = true;
         if before.unscored() && !is_settled(binding, before) {
             // This score takes the place of a pending one, which would have decided whether reasons are owed.
-            own = map.mark_reasons(own, before.key(), &value);
+            own.owed_reasons = map.owed_reasons(&own, before.key(), &value);
         } else if let Some(replaced) = before.lineage().find(|old| binding.has_had(old.binding)) {
             own.owed_reasons = replaced.owed_reasons;
         }

@@ -20,13 +20,19 @@ use crate::{
 };
 
 impl MapView {
-    /// The lineage entry of a new score, with the flag set if its binding is to explain the row. `key` and
-    /// `row` are packed, and the row has its scores and decisions.
-    pub(crate) fn mark_reasons<'a>(&self, entry: Lineage<'a>, key: &[u8], row: &[u8]) -> Lineage<'a> {
-        Lineage { owed_reasons: self.explaining_revision(&entry, key, row), ..entry }
+    /// The revision that owes a row reasons for the new score with this lineage. `None` if the row gets none.
+    /// `key` and `row` are packed, and the row has its scores and decisions.
+    #[inline]
+    pub(crate) fn owed_reasons(&self, entry: &Lineage<'_>, key: &[u8], row: &[u8]) -> Option<u32> {
+        // Most maps store no reasons, and their writes should not search for the score's revision.
+        if self.candidate.is_none() && self.bindings.iter().all(|binding| binding.reasons.is_none()) {
+            return None;
+        }
+        self.explaining_revision(entry, key, row)
     }
 
-    /// The revision that owes the row reasons for a new score. `None` if the row gets none.
+    /// Computes [`owed_reasons`](Self::owed_reasons) in a map that may store some.
+    #[inline(never)]
     fn explaining_revision(&self, entry: &Lineage<'_>, key: &[u8], row: &[u8]) -> Option<u32> {
         if entry.is_rejected() {
             return None;

@@ -384,17 +384,6 @@ impl ScoreSet {
         let _ = self.fill_row(map, row, others);
     }
 
-    /// The [lineage](Self::lineage) to store with a complete packed row. It flags the scores for which the
-    /// row is owed reasons.
-    pub(crate) fn marked_lineage<'a>(
-        &'a self,
-        map: &MapView,
-        key: &[u8],
-        row: &[u8],
-    ) -> impl Iterator<Item = Lineage<'a>> {
-        self.lineage().map(|entry| map.mark_reasons(entry, key, row))
-    }
-
     /// The entries for the row's lineage, which records where its scores come from: one for each binding that
     /// has scored or rejected it.
     pub(crate) fn lineage(&self) -> impl Iterator<Item = Lineage<'_>> {

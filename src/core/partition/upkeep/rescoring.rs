@@ -224,8 +224,11 @@ impl Rescoring<'_> {
         // binding, even if a former definition of the binding has left it under another id.
         let owner = |entry: Lineage<'_>| map.owner(entry.binding).map_or(entry.binding, |owner| owner.id);
         let kept = base.lineage().filter(|kept| scores.lineage().all(|added| owner(added) != owner(*kept)));
-        let added = scores.marked_lineage(map, record.key(), &value);
-        let lineage = kept.chain(added.map(|entry| Lineage { is_late: true, ..entry })).collect();
+        let added = scores.lineage().map(|entry| {
+            let owed_reasons = map.owed_reasons(&entry, record.key(), &value);
+            Lineage { owed_reasons, is_late: true, ..entry }
+        });
+        let lineage = kept.chain(added).collect();
 
         let unscored = scores.missing().next().is_some();
         let row_version = if Mutant::ScoreChangesVersion.is_on() {

@@ -181,15 +181,9 @@ impl Assembly<'_> {
             scores.fill_row(map, row, &[])?;
         }
 
-        let report = |incident| {
-            if op.policy.is_counted {
-                effects.push(Effect::Incident(map.map.clone(), incident));
-            }
-        };
-        if let Some(computed) = map.with_computed_from_scores(key, row, report) {
-            *row = computed.into();
+        if map.enricher.as_ref().is_some_and(|enricher| !enricher.computed_from_scores.is_empty()) {
+            self.add_computed(row, effects);
         }
-
         self.add_decisions(row, effects)?;
         remove_unstored(op, map, row)?;
 
@@ -197,15 +191,18 @@ impl Assembly<'_> {
         if write.old.is_some() {
             parts.lineage = write.kept.lineage(write.old.as_ref());
         }
-        for lineage in scores.marked_lineage(map, key, row) {
-            parts.lineage.push(Lineage { is_late: op.policy.defers_context, ..lineage });
+        let kept_entries = parts.lineage.len();
+        for entry in scores.lineage() {
+            let owed_reasons = map.owed_reasons(&entry, key, row);
+            parts.lineage.push(Lineage { owed_reasons, is_late: op.policy.defers_context, ..entry });
         }
+        let new_entries = parts.lineage.len() - kept_entries;
         self.flag_decisive(&mut parts.lineage);
 
         if op.policy.stores {
             // A row that is flagged as unscored gets its missing scores in the background (rule 23). History
             // gets them after its replay instead.
-            let settled_bindings = write.kept.bindings.len() + scores.lineage().count();
+            let settled_bindings = write.kept.bindings.len() + new_entries;
             let lacks_scores = settled_bindings < map.bindings.len() && !write.is_pending;
             parts.unscored = match &write.old {
                 // A stored event is still owed the scores that it was owed before.
@@ -215,6 +212,20 @@ impl Assembly<'_> {
             write.lifetime.stamp(&mut parts, log);
         }
         Ok(Record::new(&parts))
+    }
+
+    /// Evaluates the columns that are computed from the row's scores.
+    #[inline(never)]
+    fn add_computed(&self, row: &mut Draft, effects: &mut Vec<Effect>) {
+        let Assembly { op, write, .. } = *self;
+        let report = |incident| {
+            if op.policy.is_counted {
+                effects.push(Effect::Incident(write.map.map.clone(), incident));
+            }
+        };
+        if let Some(computed) = write.map.with_computed_from_scores(op.request.key.packed(), row, report) {
+            *row = computed.into();
+        }
     }
 
     /// Flags the scores on which a decision of the row rests. The row has to record that, because the rules
