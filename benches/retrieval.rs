@@ -89,7 +89,7 @@ fn load(node: &Server, events: u64) {
 #[allow(clippy::disallowed_methods, reason = "a bench reads the clock")]
 fn backfill(node: &Server) -> f64 {
     let start = Instant::now();
-    let done = node.command(&["job", "backfill", "payments", "--recompute"]);
+    let done = node.command(&["job", "backfill", "payments", "--recompute", "--yes"]);
     assert_eq!(done["state"], "done", "{done}");
     start.elapsed().as_secs_f64()
 }
