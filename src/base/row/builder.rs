@@ -8,7 +8,7 @@
 use embergrid_types::{Error, Result, TimeUnit};
 
 use super::{
-    Kind, MAX_ROW_BYTES, MAX_WRITTEN_ROW_BYTES, Scalar, Schema, Writer, convert,
+    Kind, MAX_ROW_BYTES, MAX_WRITTEN_ROW_BYTES, RowRef, Scalar, Schema, Writer, convert,
     layout::{HEADER_BYTES, Span, slot_bit},
 };
 
@@ -156,6 +156,25 @@ impl<'s> Builder<'s> {
             Span::Variable { index } => self.spans[index] = self.append(value)?,
         }
         mark(&mut self.row, slot.rank(), value.is_null());
+        Ok(())
+    }
+
+    /// Sets all columns that are not null in `row`, whose schema must have the same first columns. The errors
+    /// are those of [`set`](Self::set).
+    pub(super) fn copy_all(&mut self, row: RowRef<'_>) -> Result<()> {
+        let columns = self.schema.columns().iter().zip(self.schema.slots());
+        for (i, (column, slot)) in columns.enumerate().take(row.schema().columns().len()) {
+            // Most values need neither a conversion nor a check, so their bytes are copied as they are.
+            if column.min.is_none()
+                && column.max.is_none()
+                && let Some(bytes) = row.fixed_bytes(i, slot.kind)
+            {
+                self.row[self.fixed_at + slot.at()..][..bytes.len()].copy_from_slice(bytes);
+                mark(&mut self.row, slot.rank(), false);
+            } else if !row.is_null(i) {
+                self.set(i, row.value(i))?;
+            }
+        }
         Ok(())
     }
 

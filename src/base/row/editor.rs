@@ -38,7 +38,10 @@ impl<'s> Editor<'s> {
     #[inline]
     pub fn new(schema: &'s Schema, row: &[u8]) -> Result<Self> {
         let row = RowRef::trusted(schema, row)?;
-        let Some(missing_flags_at) = missing_flags_at(row) else { return Editor::repack(schema, row) };
+        let Some(missing_flags_at) = missing_flags_at(row) else {
+            std::hint::cold_path();
+            return Editor::repack(schema, row);
+        };
         let mut bytes = Vec::with_capacity(row.bytes().len() + SPARE_BYTES);
         bytes.extend_from_slice(row.bytes());
         Ok(Editor { schema, layout: schema.layout(), bytes, missing_flags_at })
@@ -67,19 +70,19 @@ impl<'s> Editor<'s> {
     ///
     /// # Errors
     /// `invalid` if the row is too long under `schema`.
-    #[cold]
+    #[inline(never)]
     pub fn repack(schema: &'s Schema, row: RowRef<'_>) -> Result<Self> {
         let mut builder = Builder::of(schema, Writer::Grid);
-        for (at, value) in row.values().enumerate().filter(|(_, value)| !value.is_null()) {
-            builder.set(at, value)?;
-        }
+        builder.copy_all(row)?;
         let bytes = builder.finish_partial()?;
 
+        // A row without flags lacks only the columns that its own schema does not have.
+        let first_unchecked = if has_missing_flags(row) { 0 } else { row.schema().columns().len() };
+
         let columns = schema.columns();
+        let is_flagged = |at: &usize| row.is_stale(*at) || (!columns[*at].is_score && row.lacks(*at));
         let mut editor = Editor { schema, layout: schema.layout(), missing_flags_at: bytes.len(), bytes };
-        editor.mark(
-            (0..columns.len()).filter(|at| row.is_stale(*at) || (!columns[*at].is_score && row.lacks(*at))),
-        );
+        editor.mark((first_unchecked..columns.len()).filter(is_flagged));
         Ok(editor)
     }
 

@@ -237,6 +237,16 @@ impl<'a> RowRef<'a> {
         self.bytes_of(slot)
     }
 
+    /// The bytes of column `i` if it is not null, and the row stores it as a `kind` of fixed width.
+    #[inline]
+    pub(super) fn fixed_bytes(&self, i: usize, kind: Kind) -> Option<&'a [u8]> {
+        let slot = self.slot(i)?;
+        if slot.kind != kind || kind.fixed_bytes().is_none() || self.is_null_at(slot) {
+            return None;
+        }
+        self.bytes_of(slot)
+    }
+
     /// The parts of the row that hold its primitive columns.
     #[inline(always)]
     pub fn cells(&self) -> Cells<'a> {
