@@ -5,6 +5,7 @@ use embergrid_core::{
     partition::{Body, Core, Frame, Part},
     worker::{Input, LinkSummary, PeerMessage, Traffic},
 };
+use embergrid_types::Position;
 
 use super::World;
 use crate::cluster::{
@@ -102,6 +103,13 @@ impl World {
         self.machine(id.to).process.as_mut().unwrap().post(Input::Peer(id.from, message));
     }
 
+    /// Whether a commit mark beyond `at` may wait in the mailbox of a frame's receiver, ahead of that frame.
+    fn may_have_later_mark(&mut self, id: ChannelId, frame: &Frame, at: Position) -> bool {
+        let has_mail = self.machine(id.to).process.as_ref().is_some_and(|process| process.has_mail());
+        let sender = self.machine(id.from).process.as_ref().and_then(|process| process.core(frame.partition));
+        has_mail && sender.is_some_and(|primary| primary.position() > at)
+    }
+
     fn count_frame(&mut self, id: ChannelId, frame: &Frame) {
         let core = self.machine(id.to).process.as_ref().and_then(|process| process.core(frame.partition));
         let committed = core.map(Core::position);
@@ -111,7 +119,7 @@ impl World {
                 let new = entries.iter().filter(|entry| end.is_some_and(|end| end < entry.position));
                 self.seen.entries_by_frame += new.count() as u64;
             }
-            Body::Compare { at } if committed > Some(*at) => {
+            Body::Compare { at } if committed > Some(*at) || self.may_have_later_mark(id, frame, *at) => {
                 self.oracles.links.note_overtaken(id, frame.partition, self.now_us)
             }
             Body::Fill { part: Part::Resume { .. }, .. } => self.seen.caught_up += 1,
