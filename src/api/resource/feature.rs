@@ -135,7 +135,7 @@ impl FeatureSpec {
         spec
     }
 
-    /// Its SQL expressions: those under `of` and `against`, and the condition.
+    /// The SQL expressions of the feature: those under `of` and `against`, and the condition.
     pub(super) fn expressions_mut(&mut self) -> impl Iterator<Item = &mut String> {
         let of = match &mut self.of {
             None => &mut [],

@@ -154,7 +154,7 @@ pub enum Pad {
 }
 
 impl Pad {
-    /// Its number; none for a text.
+    /// The number that fills a sequence, or `None` if a text does.
     pub fn number(&self) -> Option<f64> {
         match self {
             Pad::Number(number) => Some((*number).into()),

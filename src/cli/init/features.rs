@@ -199,7 +199,7 @@ impl Features {
 }
 
 impl Input {
-    /// Its columns of lists, if it takes floats and has more than one.
+    /// The list columns of the input, if it takes floats and has more than one.
     fn crowded_lists(&self, table: &Table) -> Vec<String> {
         let is_own_list = |column: &&ColumnStats| {
             matches!(column.kind(), Kind::List(_)) && self.columns.contains(&column.name)

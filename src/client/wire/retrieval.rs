@@ -30,7 +30,7 @@ pub struct Pairs {
 
 #[derive(Clone, Debug)]
 struct Pair {
-    /// Its index among all pairs.
+    /// The index of this pair among all pairs.
     index: usize,
     entity: String,
     time: Timestamp,

@@ -101,7 +101,7 @@ pub(in crate::job) struct StreamEvent {
     pub(super) is_label: bool,
     /// Its place in the [order in which the grid came to know the events](super::streams::Order::Knowledge).
     pub(super) arrival: i64,
-    /// Its [rank](super::streams::Streams::add_outside_read) among the events with the same `arrival`.
+    /// The event's [rank](super::streams::Streams::add_outside_read) among those with the same `arrival`.
     pub(super) rank: i64,
     /// The key of its row.
     pub(super) key: Key,
@@ -214,7 +214,7 @@ pub struct EventPage {
 pub(in crate::job) struct Pulled {
     /// The counts of the rows.
     pub(in crate::job) part: JobPart,
-    /// It is empty unless the events were for a reader from [outside the map](Wanted::Windows).
+    /// The survey is empty unless the events were for a reader from [outside the map](Wanted::Windows).
     pub(super) survey: Survey,
 }
 
@@ -349,7 +349,7 @@ impl EventQuery {
         Ok(events)
     }
 
-    /// Those of the [wanted events](Self::wanted_events) that are for sections.
+    /// The [wanted events](Self::wanted_events) that are for sections.
     fn wanted_section_events(
         &self,
         view: &MapView,

@@ -210,7 +210,7 @@ impl Retrieval {
     /// Adds the events of a page.
     ///
     /// # Errors
-    /// Those of `reserve`.
+    /// The errors of `reserve`.
     pub async fn add_page(&mut self, page: RetrievalPage) -> Result<()> {
         self.survey.merge(page.survey);
         for event in page.events {
