@@ -109,9 +109,9 @@ impl RetrievalArgs {
         let Some(path) = output else { return Ok(()) };
         let shown = path.display().to_string();
         let text = format!("wrote {} rows to {shown}", count(summary.rows));
-        let Caveats { incomplete, overdue } = summary.caveats;
+        let Caveats { incomplete, delayed } = summary.caveats;
         let object =
-            json!({ "rows": summary.rows, "file": shown, "incomplete": incomplete, "overdue": overdue });
+            json!({ "rows": summary.rows, "file": shown, "incomplete": incomplete, "delayed": delayed });
         Ok(env.output.answer(&object, text)?)
     }
 

@@ -173,7 +173,7 @@ impl Retrieved {
                 indices.get(*pair as usize).ok_or_else(|| Error::internal("a reply names no pair"))?;
             self.rows[*index] = start..self.values.len();
         }
-        self.caveats += Caveats { incomplete: reply.incomplete.into(), overdue: reply.overdue.into() };
+        self.caveats += Caveats { incomplete: reply.incomplete.into(), delayed: reply.delayed.into() };
         Ok(())
     }
 
@@ -255,13 +255,13 @@ pub struct Caveats {
     pub incomplete: u64,
     /// The pairs that leave out an earlier row, which arrived more than the map's `lateness` after its event
     /// time. Usually old rows were written without the option `history`.
-    pub overdue: u64,
+    pub delayed: u64,
 }
 
 impl Caveats {
     /// The warning about these pairs, unless there are none.
     pub fn warning(self) -> Option<String> {
-        let Caveats { incomplete, overdue } = self;
+        let Caveats { incomplete, delayed } = self;
         let mut warnings = Vec::new();
         if incomplete > 0 {
             warnings.push(format!(
@@ -270,9 +270,9 @@ impl Caveats {
                  older than a column that it reads, or to rows that have expired"
             ));
         }
-        if overdue > 0 {
+        if delayed > 0 {
             warnings.push(format!(
-                "{overdue} of the rows do not count earlier events that arrived long after their event times: \
+                "{delayed} of the rows do not count earlier events that arrived long after their event times: \
                  to treat each event as known at its event time, use the option `history=true`"
             ));
         }
@@ -283,7 +283,7 @@ impl Caveats {
 impl AddAssign for Caveats {
     fn add_assign(&mut self, other: Caveats) {
         self.incomplete += other.incomplete;
-        self.overdue += other.overdue;
+        self.delayed += other.delayed;
     }
 }
 

@@ -137,8 +137,8 @@ async fn run_passes(
             let grid = &service.grid;
             gather(grid, &ReadHorizons(map), grid.partitions(), |_, part| horizons.merge(&part)).await?;
 
-            let send = |RetrievedBatch { pairs, values, incomplete, overdue }| {
-                let reply = Reply { pairs, values: values.into(), incomplete, overdue, ..Reply::default() };
+            let send = |RetrievedBatch { pairs, values, incomplete, delayed }| {
+                let reply = Reply { pairs, values: values.into(), incomplete, delayed, ..Reply::default() };
                 task::unless_stalled(replies.send(reply))
             };
             scan.running().unless_cancelled(retrieval.fold(&horizons, send)).await?;

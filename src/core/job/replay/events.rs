@@ -240,12 +240,16 @@ pub(in crate::job) async fn pull(
         let page = pass.retry(|| pass.host.pull_events(partition, query.clone())).await?;
 
         for event in &page.events {
-            // A rebuild needs every window state that has an event. A replay needs only those that its rows
-            // read, whose streams are open already.
-            if matches!(wanted, Wanted::Sent { .. }) {
-                streams.keep(&event.stream);
+            match wanted {
+                // A replay needs only the window states that its rows read, whose streams are open already.
+                Wanted::Ready(_) => streams.add_event(event),
+                Wanted::Windows { .. } => streams.add_outside_event(event),
+                // A rebuild needs every window state that has an event.
+                Wanted::Sent { .. } => {
+                    streams.keep(&event.stream);
+                    streams.add_event(event);
+                }
             }
-            streams.add_event(event);
         }
         survey.merge(page.survey);
         part.tally += page.tally;

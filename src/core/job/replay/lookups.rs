@@ -21,41 +21,20 @@ use embergrid_types::{Error, KeyRef, MapId, PartitionId, Result, Timestamp};
 
 use super::{
     events::{Wanted, pull},
-    streams::{Order, StreamId, Streams},
-    survey::{Start, Survey},
+    streams::{StreamId, Streams},
+    survey::Survey,
 };
 use crate::{job::Pass, partition::MapView, store::Record};
 
-/// What a replay knows about the events of some windows that it looks up.
-#[derive(Debug)]
-pub(super) struct LookedUp {
-    coverage: Coverage,
-    /// The beginning of their map. `None` if that hides no events, as when they are folded by event time.
-    start: Option<Start>,
-}
-
-impl LookedUp {
-    /// The coverage for a row with this event time and this admission time.
-    ///
-    /// If the logins of last year were written as live ones, the payments of last year knew none of them. All
-    /// their features are missing then, because counts of 0 would be taken for the truth.
-    pub(super) fn coverage_at(&self, time: Timestamp, admitted_us: i64) -> &Coverage {
-        static NOTHING: Coverage = Coverage { ready: 0, complete_from: Vec::new() };
-
-        let is_hidden = self.start.is_some_and(|start| start.hides_events(time, admitted_us));
-        if is_hidden { &NOTHING } else { &self.coverage }
-    }
-}
-
 /// Adds the events of the windows that `view` looks up to the streams that its rows read, and their horizons
-/// to `expired`. The result is keyed by the ids of the windows.
+/// to `expired`. Returns the coverage of those windows, by their ids.
 pub(super) async fn pull_looked_up(
     pass: &Pass,
     view: &MapView,
     now: Timestamp,
     streams: &mut Streams,
     expired: &mut Horizons,
-) -> Result<BTreeMap<MapId, LookedUp>> {
+) -> Result<BTreeMap<MapId, Coverage>> {
     // The rows of another map are read once, however many lookups name it.
     let mut by_map: BTreeMap<MapId, Vec<&NamedWindows>> = BTreeMap::new();
     for (_, WindowsLookup { windows, .. }) in view.windows_lookups() {
@@ -64,7 +43,7 @@ pub(super) async fn pull_looked_up(
         }
     }
 
-    let mut looked_up: BTreeMap<MapId, LookedUp> = BTreeMap::new();
+    let mut looked_up: BTreeMap<MapId, Coverage> = BTreeMap::new();
     for (map, read) in by_map {
         let other = pass.view.maps.get(&map).ok_or_else(|| Error::conflict("a looked-up map was dropped"))?;
         let ids: BTreeSet<MapId> = read.iter().map(|windows| windows.id).collect();
@@ -76,18 +55,13 @@ pub(super) async fn pull_looked_up(
             expired.merge(&pass.horizons_of(map, partition).await?);
         }
 
-        let start = match streams.order() {
-            Order::Knowledge => survey.start(map, expired),
-            Order::EventTime => None,
-        };
-
         // Two lookups may copy different features of the same windows.
         for windows in read {
             let mut coverage = survey.coverage(other, windows, expired);
             if let Some(earlier) = looked_up.remove(&windows.id) {
-                coverage.complete_from.extend(earlier.coverage.complete_from);
+                coverage.complete_from.extend(earlier.complete_from);
             }
-            looked_up.insert(windows.id, LookedUp { coverage, start });
+            looked_up.insert(windows.id, coverage);
         }
     }
     Ok(looked_up)

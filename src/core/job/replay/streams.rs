@@ -16,7 +16,7 @@
 //! A `Mutant` is a deliberate fault that only the simulator can switch on.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap},
     ops::{Range, RangeInclusive},
 };
 
@@ -30,6 +30,9 @@ use super::events::StreamEvent;
 
 /// The hashes of all streams.
 pub(in crate::job) const ALL_HASHES: RangeInclusive<u64> = 0..=u64::MAX;
+
+/// The longest usual delay between a live event and its arrival, in milliseconds.
+pub(super) const USUAL_DELAY_MS: i64 = 60_000;
 
 /// Identifies a window state: the id of the map or the section that keeps it, and the key of its entity.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -60,10 +63,10 @@ pub(super) struct Position {
 }
 
 impl Position {
-    /// Whether it arrived more than `lateness_ms` after its event time, as old rows do that are not loaded as
+    /// Whether it arrived more than `by_ms` after its event time, as old rows do that are not loaded as
     /// history. The arrival must be a cluster time.
-    pub(super) fn is_overdue(self, lateness_ms: i64) -> bool {
-        self.arrival / 1_000 > self.time.0.saturating_add(lateness_ms)
+    fn is_delayed(self, by_ms: i64) -> bool {
+        self.arrival / 1_000 > self.time.0.saturating_add(by_ms)
     }
 }
 
@@ -136,10 +139,6 @@ impl Streams {
 
     pub(in crate::job) fn hashes(&self) -> RangeInclusive<u64> {
         self.hashes.clone()
-    }
-
-    pub(super) fn order(&self) -> Order {
-        self.order
     }
 
     /// The memory that the streams take, in bytes.
@@ -219,15 +218,29 @@ impl Streams {
 
     /// Adds an event, unless its stream is not open in this pass, or has no read that would see it.
     pub(in crate::job) fn add_event(&mut self, event: &StreamEvent) {
-        let position = event.position();
+        self.add(event, self.order.major(event.position()));
+    }
+
+    /// Like [`add_event`](Self::add_event), for readers from outside the stream's map. A delayed row is kept
+    /// even if it arrived after all reads, so that they can [learn of it](Stream::unseen_rows).
+    pub(super) fn add_outside_event(&mut self, event: &StreamEvent) {
+        if !event.is_label && event.position().is_delayed(USUAL_DELAY_MS) {
+            self.add(event, i64::MIN);
+        } else {
+            self.add_event(event);
+        }
+    }
+
+    /// Adds an event if its stream has a read at or after the major position `needed_from`.
+    fn add(&mut self, event: &StreamEvent, needed_from: i64) {
         let Some(stream) = self.by_id.get_mut(&event.stream) else { return };
-        if self.order.major(position) > stream.last_read {
+        if needed_from > stream.last_read {
             return;
         }
 
         let is_label = event.is_label && !Mutant::ReplaySortsLabelsByKey.is_on();
         let role = if is_label { Role::Label } else { Role::Creation };
-        self.bytes += stream.push(position, event.rank, role, event.key.packed(), &event.packed);
+        self.bytes += stream.push(event.position(), event.rank, role, event.key.packed(), &event.packed);
         self.shrink();
     }
 
@@ -284,22 +297,28 @@ impl Stream {
         });
     }
 
-    /// The number of reads that do not see an [overdue](Position::is_overdue) row from before their time. The
-    /// stream must be sorted by [`Order::Knowledge`].
-    pub(super) fn reads_before_overdue_rows(&self, lateness_ms: i64) -> u32 {
-        let mut reads = 0;
-        let mut earliest_unknown = Timestamp::LATEST;
+    /// Finds the reads that do not see a row from before their time, because it arrived more than `delay_ms`
+    /// after its event time. Returns the index of each, with the latest event time among those rows.
+    ///
+    /// The stream must be sorted. In the order of event times, every read sees all earlier rows.
+    pub(super) fn unseen_rows(&self, delay_ms: i64) -> HashMap<u32, Timestamp> {
+        let mut unseen = HashMap::new();
+        let mut arriving_later = BTreeSet::new();
         for Item { position, role, .. } in self.items.iter().rev() {
-            match role {
-                Role::Read(_) => reads += u32::from(earliest_unknown < position.time),
-                Role::Creation if position.is_overdue(lateness_ms) => {
-                    earliest_unknown = earliest_unknown.min(position.time);
+            match *role {
+                Role::Read(index) => {
+                    if let Some(&latest) = arriving_later.range(..position.time).next_back() {
+                        unseen.insert(index, latest);
+                    }
+                }
+                Role::Creation if position.is_delayed(delay_ms) => {
+                    arriving_later.insert(position.time);
                 }
                 // Labels are often reported long after their stated times.
                 Role::Creation | Role::Label => {}
             }
         }
-        reads
+        unseen
     }
 
     /// Returns the role, the event time, the key of the row and the event of each item. The event of a read

@@ -20,11 +20,8 @@ use embergrid_definitions::{
 use embergrid_types::{MapId, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::unscored::ScoreSurvey;
+use super::{streams::USUAL_DELAY_MS, unscored::ScoreSurvey};
 use crate::{partition::MapView, store::Record};
-
-/// The usual delay, at most, between a live event and its arrival, in microseconds.
-const USUAL_DELAY_US: i64 = 60_000_000;
 
 /// Facts about the rows of one map.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -47,10 +44,10 @@ pub(super) struct Start {
 }
 
 impl Start {
-    /// Whether the map has events before `time`, of which none had arrived by `known_us`.
-    pub(super) fn hides_events(self, time: Timestamp, known_us: i64) -> bool {
+    /// Whether the map has events before `time`, of which none had arrived by then.
+    pub(super) fn hides_events(self, time: Timestamp) -> bool {
         // The first live events arrive a little after their times, and a reader may well begin with those.
-        time > self.first_event && known_us <= self.first_admitted_us.saturating_sub(USUAL_DELAY_US)
+        time > self.first_event && time.0 <= (self.first_admitted_us / 1_000).saturating_sub(USUAL_DELAY_MS)
     }
 
     /// Describes a read at `time` from which [events are hidden](Self::hides_events).

@@ -19,14 +19,19 @@
 //! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
 //! the simulator can switch on.
 
-use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, HashMap},
+    ops::RangeInclusive,
+    sync::Arc,
+};
 
 use embergrid_base::{
     mutant::Mutant,
-    row::{Builder, Editor, RowRef, Schema, Writer, with_known, with_scores},
+    row::{Builder, Editor, RowRef, Schema, Writer, enrichment::ContextStatus, with_known, with_scores},
 };
 use embergrid_definitions::{
-    enrich::Section,
+    enrich::{Coverage, Section},
     expr::{RowInput, StepBudget},
     rolling::{Horizons, Plan, WindowState},
 };
@@ -35,8 +40,8 @@ use embergrid_types::{Error, Key, KeyRef, MapId, PartitionId, Result, RowVersion
 use super::{
     completion::Gaps,
     events::{StreamEvent, Wanted, event_time, pull, rolling_arrival, section_events},
-    lookups::{LookedUp, lookups_reading, pull_looked_up},
-    streams::{ALL_HASHES, Order, Position, Role, Stream, StreamId, Streams},
+    lookups::{lookups_reading, pull_looked_up},
+    streams::{ALL_HASHES, Order, Position, Role, Stream, StreamId, Streams, USUAL_DELAY_MS},
 };
 use crate::{
     job::{Pass, pace::TimeSlice},
@@ -65,7 +70,7 @@ pub(crate) struct WindowReplay {
     /// that were read so far.
     horizons: Horizons,
     /// The windows of other maps that the present range of streams reads, by their ids.
-    looked_up: BTreeMap<MapId, LookedUp>,
+    looked_up: BTreeMap<MapId, Coverage>,
     streams: Streams,
     slice: TimeSlice,
 }
@@ -361,12 +366,18 @@ impl WindowReplay {
 
             let mut window_state = Vec::new();
             stream.sort();
+            let coverage = self.looked_up.get(&id);
+            let unseen = if coverage.is_some() { stream.unseen_rows(USUAL_DELAY_MS) } else { HashMap::new() };
+
             for (role, time, _, event) in stream.items() {
                 if let Role::Read(index) = role {
                     let horizon = self.horizon(id, index as usize);
                     let row = &mut self.rows[index as usize];
-                    let read = match self.looked_up.get(&id) {
-                        Some(looked_up) => row.look_up(&self.view, stream_id, &window_state, time, looked_up),
+                    let read = match coverage {
+                        Some(coverage) => {
+                            let unseen = unseen.get(&index).copied();
+                            row.look_up(&self.view, stream_id, &window_state, time, coverage, unseen)
+                        }
                         None => row.read(plan, ready_series, WindowState(&window_state), time, horizon),
                     };
                     if let Err(error) = read {
@@ -428,22 +439,39 @@ impl ReplayedRow {
 
     /// Takes the values of the lookups that read a stream of another map, from its packed window state so
     /// far.
+    /// `unseen` is the latest event time among the earlier rows there that [arrived after this
+    /// one](Stream::unseen_rows).
     fn look_up(
         &mut self,
         view: &MapView,
         stream: &StreamId,
         window_state: &[u8],
         time: Timestamp,
-        looked_up: &LookedUp,
+        coverage: &Coverage,
+        unseen: Option<Timestamp>,
     ) -> Result<()> {
         let Some(Ok(values)) = &mut self.values else { return Ok(()) };
         let Some(plan) = &view.rolling else { return Ok(()) };
         let row = RowRef::trusted(&plan.schema, self.record.value())?;
-        let coverage = looked_up.coverage_at(time, plan.admitted_us(row));
+
+        // If last year's logins were written as live ones, last year's payments knew none of them. A count
+        // without them would be taken for the truth, so it is missing. A live row keeps the count that it
+        // would have been served.
+        let status = view.enricher.as_ref().and_then(|enricher| enricher.status(row));
+        let is_history = status == Some(ContextStatus::Pending) || plan.admitted_us(row) == time.as_micros();
+        let horizon = if is_history { unseen } else { None };
 
         let mut editor = Editor::new(&plan.schema, values)?;
         for lookup in lookups_reading(view, stream, &self.record)? {
-            lookup.read(Some(window_state), time, coverage, &mut editor)?;
+            let mut coverage = Cow::Borrowed(coverage);
+            if let Some(horizon) = horizon {
+                let other = &lookup.windows.plan;
+                coverage
+                    .to_mut()
+                    .complete_from
+                    .extend(other.complete_from(0..other.layout.series(), horizon));
+            }
+            lookup.read(Some(window_state), time, &coverage, &mut editor)?;
         }
         *values = editor.finish()?;
         Ok(())

@@ -32,7 +32,7 @@ use embergrid_types::{Error, Key, KeyRef, Result, Timestamp};
 use self::scan::StreamFilter;
 pub use self::scan::{RetrievalPage, RetrievalQuery, RetrievalScan};
 use super::{
-    streams::{ALL_HASHES, Order, Position, Role, StreamId, Streams},
+    streams::{ALL_HASHES, Order, Position, Role, StreamId, Streams, USUAL_DELAY_MS},
     survey::Survey,
 };
 use crate::{
@@ -44,8 +44,6 @@ use crate::{
 const BATCH_BYTES: usize = 256 << 10;
 /// A retrieval fails if it gets less memory than this for its streams, because it would need too many passes.
 const MIN_BUDGET: usize = 1 << 20;
-/// A row that arrives within this many milliseconds is never overdue, even if the map's `lateness` is zero.
-const MIN_LATENESS_MS: i64 = 60_000;
 
 /// What a client asks for.
 #[derive(Debug)]
@@ -72,7 +70,7 @@ pub struct RetrievedBatch {
     /// How many of them lack a value because the stored rows do not determine it.
     pub incomplete: u32,
     /// How many pairs leave out an earlier row that arrived long after its event time.
-    pub overdue: u32,
+    pub delayed: u32,
 }
 
 /// Asks for memory: the streams now take this many bytes in all.
@@ -86,7 +84,7 @@ pub struct Retrieval {
     entity: Column,
     /// The name of the map's column of event times.
     time_column: String,
-    /// A row that has arrived more than this after its event time is overdue.
+    /// The client is warned of unseen rows that arrived more than this after their event times.
     lateness_ms: i64,
     /// The window states of the entity that have a wanted feature. Each computes only those features.
     windows: Vec<NamedWindows>,
@@ -152,7 +150,7 @@ impl Retrieval {
             view: view.clone(),
             entity: Column::new(name.entity, kind),
             time_column: columns[plan.time].name.clone(),
-            lateness_ms: plan.layout.lateness_ms().max(MIN_LATENESS_MS),
+            lateness_ms: plan.layout.lateness_ms().max(USUAL_DELAY_MS),
             windows,
             outputs,
             query,
@@ -214,11 +212,7 @@ impl Retrieval {
     pub async fn add_page(&mut self, page: RetrievalPage) -> Result<()> {
         self.survey.merge(page.survey);
         for event in page.events {
-            // An overdue row is kept even if no pair sees it, so that the client can be warned.
-            if !event.is_label && event.position().is_overdue(self.lateness_ms) {
-                self.streams.keep(&event.stream);
-            }
-            self.streams.add_event(&event);
+            self.streams.add_outside_event(&event);
             self.fit_memory()?;
             self.slice.spend(0).await;
         }
@@ -255,11 +249,14 @@ impl Retrieval {
         for mut stream in self.streams.drain().into_values() {
             let mut states = vec![Vec::new(); self.windows.len()];
             stream.sort();
-            batch.overdue += stream.reads_before_overdue_rows(self.lateness_ms);
+            let unseen = stream.unseen_rows(self.lateness_ms);
             for (role, time, _, event) in stream.items() {
                 if let Role::Read(pair) = role {
                     batch.pairs.push(pair);
                     self.read(&states, time, &coverages, &mut batch);
+                    if unseen.get(&pair).is_some_and(|unseen| self.has_window_over(*unseen, time)) {
+                        batch.delayed += 1;
+                    }
                 } else if let Some((&index, packed)) = event.0.split_last() {
                     let index = usize::from(index);
                     let layout = &self.windows[index].plan.layout;
@@ -293,11 +290,18 @@ impl Retrieval {
         let Some(start) = self.survey.start(self.query.map, horizons) else { return Ok(()) };
 
         let mut times = self.request.times_ms.iter().copied().map(Timestamp);
-        let Some(time) = times.find(|time| start.hides_events(*time, time.as_micros())) else {
+        let Some(time) = times.find(|time| start.hides_events(*time)) else {
             return Ok(());
         };
         Err(Error::invalid(start.describe(&self.view.map.name, time))
             .hint("to treat each event as known at its event time, use the option `history=true`"))
+    }
+
+    /// Whether the window of any wanted feature at `time` reaches back to an `earlier` time.
+    fn has_window_over(&self, earlier: Timestamp, time: Timestamp) -> bool {
+        self.windows.iter().any(|NamedWindows { plan, .. }| {
+            plan.incomplete_columns(0..plan.layout.series(), time, earlier).next().is_some()
+        })
     }
 
     /// Appends the features at `time` to a batch. `states` and `coverages` have an element for each of the

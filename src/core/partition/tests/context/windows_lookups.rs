@@ -267,6 +267,26 @@ fn history_knows_nothing_of_old_logins_that_were_written_live_until_a_recompute(
 }
 
 #[test]
+fn history_lacks_only_the_windows_with_an_old_login_that_was_written_live_after_other_history() {
+    let mut map = Payments::with_logins(&[TIMED, &by_card()]);
+    map.log_in("a1", -105_000, PutMode::History);
+    map.log_in("a2", -100_000, PutMode::Always);
+    for (row, ms) in [("a1", -101_000), ("a2", -99_000), ("a3", -90_000), ("b4", -99_000)] {
+        map.write(map.payment(row, PutMode::History, &[("time", at(ms))]));
+    }
+
+    assert_eq!(
+        map.replay_with_logins(ReplayMode::Fill, None),
+        [
+            "a1 own=true own_tries=1 replayed",
+            "a2 own=true replayed",
+            "a3 own=true own_tries=0 replayed",
+            "b4 own=true own_tries=0 replayed"
+        ]
+    );
+}
+
+#[test]
 fn a_lookup_that_cannot_be_read_is_rejected() {
     let map = Payments::with_logins(&[TIMED]);
     let own = |windows, key, columns| lookup("own", windows, key, columns);

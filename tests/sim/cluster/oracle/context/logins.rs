@@ -74,10 +74,19 @@ impl Logins {
         [old, new]: [RowRef<'_>; 2],
         replay: &Replay,
     ) -> Result<u64, String> {
-        check_filled(enricher, old, new)?;
-
         let time = integer(new, "time").unwrap();
         let admitted_us = integer(new, ADMITTED).unwrap();
+
+        // History lacks its sums if an earlier login arrived after it, and over a minute after its own time.
+        let is_history = purchases::is_pending(old) || admitted_us == time * 1_000;
+        let is_unseen = |login: &Login| {
+            let is_delayed = login.admitted_us / 1_000 > login.time + 60_000;
+            is_delayed && login.time < time && login.admitted_us >= admitted_us
+        };
+        if !is_history || !self.of_merchant(new).iter().any(is_unseen) {
+            check_filled(enricher, old, new)?;
+        }
+
         let was_known = |login: &Login| login.admitted_us < admitted_us && login.time <= time;
         let is_earlier = |login: &Login| (login.time, login.admitted_us) < (time, admitted_us);
         let is_owed = |login: &Login| {
@@ -105,6 +114,10 @@ impl Logins {
         Ok(owed)
     }
 
+    fn of_merchant(&self, row: RowRef<'_>) -> &[Login] {
+        self.0.get(&integer(row, "merchant").unwrap()).map_or(&[], Vec::as_slice)
+    }
+
     /// Checks that a sum has only logins that its row `sees`, each once, and all of those that are owed.
     fn check_sum(
         &self,
@@ -113,7 +126,7 @@ impl Logins {
         sees: impl Fn(&Login) -> bool,
         is_owed: impl Fn(&Login) -> bool,
     ) -> Result<u64, String> {
-        let logins = self.0.get(&integer(row, "merchant").unwrap()).map_or(&[][..], Vec::as_slice);
+        let logins = self.of_merchant(row);
         let mut least = 0;
         let mut most = 0;
         for login in logins.iter().filter(|login| sees(login)) {
