@@ -45,8 +45,8 @@ pub(super) const KEEP_HINT: &str = "keep the value that `embergrid get map` prin
 pub(crate) struct Consent<'a> {
     /// The columns to drop.
     pub(crate) dropped: &'a [String],
-    /// Whether derived columns may be redefined.
-    pub(crate) may_redefine: bool,
+    /// Whether derived columns may be redefined, and features may be added over scores that were replaced.
+    pub(crate) force: bool,
     /// The map is known to be empty if it is frozen with this token. Anything may change then.
     pub(crate) freeze: Option<u64>,
 }
@@ -84,7 +84,7 @@ pub(crate) fn apply(catalog: &mut Catalog, mut file: MapFile, consent: Consent<'
 
     // An empty map has no values to lose. With that consent, `alter` changes nothing if it fails.
     let is_empty = map.freeze.is_some() && map.freeze == consent.freeze;
-    let consent = Consent { may_redefine: consent.may_redefine || is_empty, ..consent };
+    let consent = Consent { force: consent.force || is_empty, ..consent };
     let dropped = match alter(catalog, &map, &file, consent) {
         Ok(dropped) => dropped,
         Err(error) if is_empty && error.class == Class::Conflict => {
@@ -140,7 +140,7 @@ fn alter(catalog: &mut Catalog, map: &Map, file: &MapFile, consent: Consent<'_>)
     evolve(catalog, map, file, &dropped)?;
 
     // This comes last, so that nobody is asked to force a change that is impossible anyway.
-    if !redefined.is_empty() && !consent.may_redefine {
+    if !redefined.is_empty() && !consent.force {
         let message = match &redefined[..] {
             [name] => format!("the column `{name}` has another definition"),
             names => {
@@ -153,6 +153,10 @@ fn alter(catalog: &mut Catalog, map: &Map, file: &MapFile, consent: Consent<'_>)
         ));
     }
 
+    if !consent.force {
+        check_scores_as_served(catalog, map)?;
+    }
+
     // A later column of the same name is not the one that a former definition of a binding has filled.
     for binding in catalog.stored.bindings.values_mut().filter(|binding| binding.map == map.id) {
         if binding.former.iter().flat_map(|former| &former.columns).any(|name| dropped.contains(name)) {
@@ -162,6 +166,40 @@ fn alter(catalog: &mut Catalog, map: &Map, file: &MapFile, consent: Consent<'_>)
         }
     }
     Ok(dropped)
+}
+
+/// Rejects an added feature over a score that a job may have replaced in stored rows (protocol rule 118). The
+/// served scores are gone, so its live windows would be too low. `before` is the map without the feature.
+fn check_scores_as_served(catalog: &Catalog, before: &Map) -> Result<()> {
+    let Some(plan) = catalog.map(&before.name)?.shape().own_plan()? else { return Ok(()) };
+    let name_of = |column: usize| &plan.schema.columns()[column].name;
+
+    for column in plan.feedback_columns() {
+        let feature = name_of(column);
+        if before.features().any(|known| known.name == *feature) {
+            continue;
+        }
+
+        for score in plan.inputs_of(column).map(name_of) {
+            if let Some(job) = last_scoring_job(catalog, before.id, score) {
+                return Err(Error::conflict(format!(
+                    "the feature `{feature}` reads `{score}`, which job {} has computed for stored rows; it \
+                     would count those scores as null, until its window no longer reaches back to {}",
+                    job.id, job.started_at
+                ))
+                .hint("if that time is long past, or lower values do no harm, use the option `force=true`"));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The newest job that the catalog remembers to have written a score column of a map.
+fn last_scoring_job<'a>(catalog: &'a Catalog, map: MapId, score: &str) -> Option<&'a Arc<Job>> {
+    let writer = catalog.bindings_of(map).find(|binding| binding.spec.outputs.contains_key(score))?;
+    catalog.jobs().rfind(|job| {
+        job.map == map && matches!(&job.task, JobTask::Score { binding, .. } if *binding == writer.name)
+    })
 }
 
 /// Rejects dropping a column during an update job, which may still be copying it into another.

@@ -188,7 +188,7 @@ impl ChangeSet {
     /// The changes that lose stored values of a map, as far as the set allows them.
     pub(super) fn consent(&self, map: &str) -> Consent<'_> {
         let dropped = self.dropped.get(map).map_or(&[][..], Vec::as_slice);
-        Consent { dropped, may_redefine: self.force, freeze: self.freeze }
+        Consent { dropped, force: self.force, freeze: self.freeze }
     }
 
     /// Each definition with its kind.

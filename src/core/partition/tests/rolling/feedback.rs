@@ -4,7 +4,7 @@ use std::future::ready;
 
 use embergrid_api::resource::ResourceFile;
 use embergrid_base::row::tuple;
-use embergrid_catalog::{ChangeSet, JobStage};
+use embergrid_catalog::{ChangeSet, JobStage, JobTask, NewJob};
 use embergrid_definitions::{expr::StepBudget, rolling::Horizons};
 
 use super::{
@@ -182,6 +182,25 @@ fn added_features_get_the_values_that_would_have_been_served() {
         ]
     );
     assert_eq!(map.pay("a5", 0), ["score 6: a5 n=4 declines=1 risks=1"]);
+}
+
+#[test]
+fn a_feature_over_scores_that_a_job_has_computed_must_be_forced() {
+    let mut catalog = Payments::defined_by(&file(&[COUNT])).bench.catalog.clone();
+    let task = JobTask::Score { binding: "risk".into(), includes_decided: false };
+    catalog.apply(&Command::StartJob(NewJob::new("payments", task, Timestamp(WALL)))).unwrap();
+
+    // No job replaces decisions.
+    admit(&catalog, &applying(&file(&[COUNT, DECLINES]))).unwrap();
+
+    let with_risks = file(&[COUNT, RISKS]);
+    let error = admit(&catalog, &applying(&with_risks)).unwrap_err().to_string();
+    assert!(error.contains("`risks` reads `risk`, which job 1 has computed"), "{error}");
+
+    let Command::Apply(mut set) = applying(&with_risks) else { panic!("a file is applied as a set") };
+    set.force = true;
+    catalog.apply(&Command::Apply(set)).unwrap();
+    admit(&catalog, &applying(&file(&[COUNT, RISKS, DECLINES]))).unwrap();
 }
 
 #[test]
