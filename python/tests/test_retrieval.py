@@ -255,6 +255,13 @@ def test_a_stream_is_written_to_parquet_in_parts(payments, tmp_path, monkeypatch
     assert (len(pl.read_parquet(path)), os.listdir(tmp_path)) == (10, [path.name])
 
 
+def test_the_command_rounds_no_large_integer_into_a_column_of_floats(payments, address, tmp_path):
+    rows = [{"card": 7, "time": START.isoformat(), "y": y} for y in (0.5, 2**53 + 1)]
+    (tmp_path / "in.jsonl").write_text("\n".join(map(json.dumps, rows)))
+    done = command(address, payments.name, "--from", tmp_path / "in.jsonl", "-o", tmp_path / "out.parquet")
+    assert done.returncode and "row 2: `y` is i64, but f64 in other rows" in done.stderr, done.stderr
+
+
 def test_the_command_reads_and_writes_each_format(payments, address, tmp_path):
     frame = pl.DataFrame({"card": [7, None, 7], "time": [START + 2 * HOUR, START, START + HOUR], "y": [0.5, 1, None]})
     frame.write_parquet(tmp_path / "in.parquet")

@@ -10,7 +10,7 @@ use std::{
 };
 
 use clap::Args;
-use embergrid_base::row::{Kind, Scalar, tuple};
+use embergrid_base::row::{Kind, Scalar, rounds_integer, tuple};
 use embergrid_client::{Caveats, Map, Pairs, RetrieveOptions};
 use embergrid_row_files::{Encoder, Format, FrameFile, unreadable, unwritable};
 use embergrid_types::{Error, Timestamp};
@@ -220,7 +220,10 @@ impl Enrichment {
     /// Gives the values of a row the types of their columns.
     fn cast(&self, values: &mut [Scalar<'_>], kinds: &[Kind], row: u64) -> Result {
         for ((value, kind), name) in values.iter_mut().zip(kinds).zip(self.frame.names()) {
-            if let (Scalar::I64(number), Kind::F64) = (*value, *kind) {
+            // An integer that a float would round stays one, and is rejected below.
+            if let (Scalar::I64(number), Kind::F64) = (*value, *kind)
+                && !rounds_integer(Kind::F64, number, number as f64)
+            {
                 *value = Scalar::F64(number as f64);
             }
             if let Some(other) = value.kind().filter(|other| other != kind) {
