@@ -377,7 +377,7 @@ impl ColumnStats {
 
     /// The type of vector that holds all its arrays without rounding an integer, if there is one.
     pub(super) fn exact_vector(&self) -> Option<Kind> {
-        self.vector_len.filter(|_| !self.has_large_elements).map(Kind::Vector)
+        if self.has_large_elements { None } else { self.vector_len.map(Kind::Vector) }
     }
 
     fn holds_times(&self, unit: TimeUnit) -> bool {

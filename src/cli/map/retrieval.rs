@@ -60,7 +60,7 @@ pub(super) struct RetrievalArgs {
 }
 
 /// A file whose rows get features.
-struct Enrichment {
+struct OpenFile {
     map: Map,
     options: RetrieveOptions,
     frame: FrameFile,
@@ -89,14 +89,14 @@ impl RetrievalArgs {
             None if env.output.json() => Format::Jsonl,
             None => Format::Csv,
         };
-        let enrichment = self.open(map, entity, from, format).await?;
+        let input = self.open(map, entity, from, format).await?;
 
         let summary = match &output {
-            None => enrichment.write(io::stdout(), io::stdout().is_terminal()).await?,
+            None => input.write(io::stdout(), io::stdout().is_terminal()).await?,
             Some(path) => {
                 let failed = |error| unwritable(path, &error);
                 let file = OutputFile::create(path).map_err(failed)?;
-                let writing = enrichment.write(file.file(), file.file().is_terminal());
+                let writing = input.write(file.file(), file.file().is_terminal());
                 let summary = interruptible(&file, path, writing).await?;
                 file.commit().map_err(failed)?;
                 summary
@@ -116,7 +116,7 @@ impl RetrievalArgs {
     }
 
     /// Opens the file, and checks its columns against the features.
-    async fn open(self, map: Map, entity: Option<String>, from: &Path, format: Format) -> Result<Enrichment> {
+    async fn open(self, map: Map, entity: Option<String>, from: &Path, format: Format) -> Result<OpenFile> {
         let options = RetrieveOptions { entity, features: self.features, history: self.history };
         let described = map.retrieve_features(Pairs::default(), &options).await?;
         let entity_column = self.entity_column.as_deref().unwrap_or(&described.entity().name);
@@ -147,11 +147,11 @@ impl RetrievalArgs {
             }
             added.push((name, column.kind));
         }
-        Ok(Enrichment { map, options, frame, frame_name, entity_column, added, format })
+        Ok(OpenFile { map, options, frame, frame_name, entity_column, added, format })
     }
 }
 
-impl Enrichment {
+impl OpenFile {
     async fn write(mut self, out: impl Write, is_terminal: bool) -> Result<Summary> {
         let mut out = BufWriter::new(out);
         let mut part = self.next_part()?;

@@ -114,14 +114,10 @@ fn traced<'a>(
 /// Rejects a feature that reads a context column, or one that is computed from context. `scope` does not have
 /// those yet, so the error would otherwise call them unknown.
 fn check_not_enriched(feature: &Feature, scope: &Scope<'_>, enrichment: &Enrichment) -> Result<()> {
-    for text in feature.of.iter().chain(&feature.condition) {
-        if let Some(name) = Expr::unknown_column(text, scope)
-            && is_enriched(&name, enrichment)
-        {
-            return Err(filled_by_grid(&name).within(format_args!("rolling feature `{}`", feature.name)));
-        }
+    match unknown_inputs(feature, scope).find(|name| is_enriched(name, enrichment)) {
+        Some(name) => Err(filled_by_grid(&name).within(format_args!("rolling feature `{}`", feature.name))),
+        None => Ok(()),
     }
-    Ok(())
 }
 
 /// Rejects a feature of `[rolling]` that reads a computed column. The declared `schema` does not have those
@@ -136,18 +132,20 @@ pub fn check_reads_no_computed(
     enrichment: &Enrichment,
 ) -> Result<()> {
     let scope = Scope::feature(schema, key);
+    let is_computed = |name: &String| enrichment.active_computed().any(|computed| computed.name == *name);
     for feature in rolling.active() {
-        for text in feature.of.iter().chain(&feature.condition) {
-            if let Some(name) = Expr::unknown_column(text, &scope)
-                && enrichment.active_computed().any(|computed| computed.name == name)
-            {
-                return Err(Error::invalid(format!("a feature cannot read the computed column `{name}`"))
-                    .hint("write the column's expression in `of` or `where` instead")
-                    .within(format_args!("rolling feature `{}`", feature.name)));
-            }
+        if let Some(name) = unknown_inputs(feature, &scope).find(is_computed) {
+            return Err(Error::invalid(format!("a feature cannot read the computed column `{name}`"))
+                .hint("write the column's expression in `of` or `where` instead")
+                .within(format_args!("rolling feature `{}`", feature.name)));
         }
     }
     Ok(())
+}
+
+/// For each expression of a feature, the first name in it that `scope` does not have.
+fn unknown_inputs(feature: &Feature, scope: &Scope<'_>) -> impl Iterator<Item = String> {
+    feature.of.iter().chain(&feature.condition).filter_map(|text| Expr::unknown_column(text, scope))
 }
 
 /// Whether the column of this name is filled by a section, or is a computed column.

@@ -19,7 +19,7 @@ use embergrid_definitions::{
 };
 use embergrid_net::Net;
 use embergrid_node::runtime::Grid;
-use embergrid_types::{Error, MapId, PartitionId, Result};
+use embergrid_types::{MapId, PartitionId, Result};
 use futures_util::{
     FutureExt, StreamExt,
     stream::{BoxStream, iter},
@@ -215,7 +215,7 @@ impl PartitionRequest for ReadHorizons {
             let reply = grid.submit_work(self.0, partition, JobWork::Barrier(Barrier::Horizons)).await;
             let horizons = match reply {
                 Ok(WorkReply::Horizons(horizons)) => Ok(horizons),
-                Ok(_) => Err(Error::internal("a partition has not answered with its horizons")),
+                Ok(other) => Err(other.unexpected()),
                 Err(error) => Err(error),
             };
             (partition, horizons)
