@@ -16,9 +16,9 @@ use embergrid_base::{
 use embergrid_definitions::{
     enrich::Incident,
     expr::{RowInput, StepBudget},
-    rolling::{Event, Plan, Untimely},
+    rolling::{Event, Plan, Untimely, WindowState},
 };
-use embergrid_types::Result;
+use embergrid_types::{Result, Timestamp};
 
 use super::{
     admission_time::admission_time,
@@ -145,19 +145,9 @@ impl<'a, 'b> Events<'a, 'b> {
         };
         let window_state = window_state_in(record.as_ref());
 
-        // Find out whether the event is in the future, late, or too late to get features.
         let row = RowRef::trusted(&plan.schema, &write.value)?;
         let stated_time = plan.stated_time(row);
-        let untimely = match plan.untimely(window_state, stated_time, now) {
-            // If the features of its own entity are all retired, there is nothing here to be late for.
-            Some(how) if how != Untimely::Future && plan.is_retired() => None,
-            untimely => untimely,
-        };
-        if let Some(how) = untimely
-            && op.policy.is_counted
-        {
-            effects.push(Effect::Untimely(self.view.map.clone(), how));
-        }
+        let untimely = check_event_time(self.view, window_state, stated_time, now, op, effects);
 
         // A time in the future is rejected, unless the map has `future = "now"`. Then the row gets the
         // present time, and starts over.
@@ -205,9 +195,7 @@ impl<'a, 'b> Events<'a, 'b> {
 
         // Nothing can reject the write any more, so later events may count it.
         if op.policy.stores {
-            // Loaded history is expected to lie far behind the live events. So it is no evidence that their
-            // times are wrongly far ahead.
-            let overtakes_outliers = !op.policy.defers_context && window_state.overtakes_outliers(time.0);
+            let overtakes_outliers = overtakes_outliers(op, window_state, time);
             let change = WindowChange::Event(event.clone());
             self.log.head.entities.admit(map, Fold { before: record, change, definition, after });
             write.event = Some(AdmittedEvent {
@@ -220,6 +208,38 @@ impl<'a, 'b> Events<'a, 'b> {
         }
         Ok(())
     }
+}
+
+/// Finds out whether an event is in the future, late, or too late to get features, and reports that to the
+/// metrics. `now` is the partition time.
+#[inline]
+pub(super) fn check_event_time(
+    view: &MapView,
+    window_state: WindowState<'_>,
+    time: Timestamp,
+    now: Timestamp,
+    op: &Operation,
+    effects: &mut Vec<Effect>,
+) -> Option<Untimely> {
+    let plan = view.rolling.as_ref()?;
+    let how = plan.untimely(window_state, time, now)?;
+
+    // If the features of its own entity are all retired, there is nothing here to be late for.
+    if how != Untimely::Future && plan.is_retired() {
+        return None;
+    }
+
+    if op.policy.is_counted {
+        effects.push(Effect::Untimely(view.map.clone(), how));
+    }
+    Some(how)
+}
+
+/// Whether an event is evidence that the newest times in its window state are wrongly far ahead. Loaded
+/// history never is, because it is expected to lie far behind the live events.
+#[inline]
+pub(super) fn overtakes_outliers(op: &Operation, window_state: WindowState<'_>, time: Timestamp) -> bool {
+    !op.policy.defers_context && window_state.overtakes_outliers(time.0)
 }
 
 /// A callback that reports to the metrics that the `where` condition of a feature has failed on the row. Its

@@ -30,7 +30,7 @@ use embergrid_types::{Result, Timestamp};
 use super::{
     Next, Stage, WritePath,
     admission_time::admission_time,
-    events::report_window_error,
+    events::{check_event_time, overtakes_outliers, report_window_error},
     expired_events::remove_incomplete,
     operation::{Operation, Write},
 };
@@ -138,20 +138,10 @@ impl WritePath<'_> {
         let record = log.head.entities.latest(&log.state.store, map, admitted.entity.packed());
         let window_state = window_state_in(record.as_ref());
 
-        // If the features of its own entity are all retired, there is nothing here to be late for.
-        if !plan.is_retired()
-            && let Some(how) = plan.untimely(window_state, time, log.partition_time())
-        {
-            write.is_late = how == Untimely::Late;
-            write.is_too_late = how == Untimely::TooLate;
-            if op.policy.is_counted {
-                effects.push(Effect::Untimely(view.map.clone(), how));
-            }
-        }
-
-        // Loaded history is expected to lie far behind the live events, whose times it does not put in doubt.
-        let is_history = op.policy.defers_context;
-        admitted.overtakes_outliers = !is_history && window_state.overtakes_outliers(time.0);
+        let untimely = check_event_time(&view, window_state, time, log.partition_time(), op, effects);
+        write.is_late = untimely == Some(Untimely::Late);
+        write.is_too_late = untimely == Some(Untimely::TooLate);
+        admitted.overtakes_outliers = overtakes_outliers(op, window_state, time);
 
         let steps = StepBudget::for_row();
         let row = RowRef::trusted(&plan.schema, &write.value)?;
@@ -160,6 +150,7 @@ impl WritePath<'_> {
         remove_incomplete(log, &view, plan, time, &mut features);
 
         // Nobody has decided the events of history. A count of 0 would claim that all were approved.
+        let is_history = op.policy.defers_context;
         if is_history {
             features.remove(plan.feedback_columns());
         }
