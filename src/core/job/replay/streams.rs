@@ -218,29 +218,29 @@ impl Streams {
 
     /// Adds an event, unless its stream is not open in this pass, or has no read that would see it.
     pub(in crate::job) fn add_event(&mut self, event: &StreamEvent) {
-        self.add(event, self.order.major(event.position()));
+        self.add(event, false);
     }
 
     /// Like [`add_event`](Self::add_event), for readers from outside the stream's map. A delayed row is kept
     /// even if it arrived after all reads, so that they can [learn of it](Stream::unseen_rows).
     pub(super) fn add_outside_event(&mut self, event: &StreamEvent) {
-        if !event.is_label && event.position().is_delayed(USUAL_DELAY_MS) {
-            self.add(event, i64::MIN);
-        } else {
-            self.add_event(event);
-        }
+        let is_delayed_row = !event.is_label && event.position().is_delayed(USUAL_DELAY_MS);
+        self.add(event, is_delayed_row);
     }
 
-    /// Adds an event if its stream has a read at or after the major position `needed_from`.
-    fn add(&mut self, event: &StreamEvent, needed_from: i64) {
+    /// Adds an event to its stream, if that is open. An event that no read sees is added only with
+    /// `keeps_unseen`.
+    fn add(&mut self, event: &StreamEvent, keeps_unseen: bool) {
         let Some(stream) = self.by_id.get_mut(&event.stream) else { return };
-        if needed_from > stream.last_read {
+        let position = event.position();
+        let is_unseen = self.order.major(position) > stream.last_read;
+        if is_unseen && !keeps_unseen {
             return;
         }
 
         let is_label = event.is_label && !Mutant::ReplaySortsLabelsByKey.is_on();
         let role = if is_label { Role::Label } else { Role::Creation };
-        self.bytes += stream.push(event.position(), event.rank, role, event.key.packed(), &event.packed);
+        self.bytes += stream.push(position, event.rank, role, event.key.packed(), &event.packed);
         self.shrink();
     }
 

@@ -439,6 +439,7 @@ impl ReplayedRow {
 
     /// Takes the values of the lookups that read a stream of another map, from its packed window state so
     /// far.
+    ///
     /// `unseen` is the latest event time among the earlier rows there that [arrived after this
     /// one](Stream::unseen_rows).
     fn look_up(
@@ -454,11 +455,14 @@ impl ReplayedRow {
         let Some(plan) = &view.rolling else { return Ok(()) };
         let row = RowRef::trusted(&plan.schema, self.record.value())?;
 
-        // If last year's logins were written as live ones, last year's payments knew none of them. A count
-        // without them would be taken for the truth, so it is missing. A live row keeps the count that it
-        // would have been served.
+        // A row of history is pending until its first backfill. After that, only its admission time shows what
+        // it is: unless the row has stated one, that equals its event time.
         let status = view.enricher.as_ref().and_then(|enricher| enricher.status(row));
         let is_history = status == Some(ContextStatus::Pending) || plan.admitted_us(row) == time.as_micros();
+
+        // If last year's logins were written as live ones, last year's payments knew none of them. A count
+        // without them would be taken for the truth, so it is missing, as if those logins had expired. A live
+        // row keeps the count that it would have been served.
         let horizon = if is_history { unseen } else { None };
 
         let mut editor = Editor::new(&plan.schema, values)?;
@@ -466,10 +470,8 @@ impl ReplayedRow {
             let mut coverage = Cow::Borrowed(coverage);
             if let Some(horizon) = horizon {
                 let other = &lookup.windows.plan;
-                coverage
-                    .to_mut()
-                    .complete_from
-                    .extend(other.complete_from(0..other.layout.series(), horizon));
+                let complete_from = other.complete_from(0..other.layout.series(), horizon);
+                coverage.to_mut().complete_from.extend(complete_from);
             }
             lookup.read(Some(window_state), time, &coverage, &mut editor)?;
         }
