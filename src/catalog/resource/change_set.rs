@@ -45,9 +45,9 @@ pub struct ChangeSet {
     pub definitions: Vec<Definition>,
     /// Whether a resource that exists is a conflict.
     pub create_only: bool,
-    /// Overrides some safety checks. A derived column may then be redefined, a binding may lose the earlier
-    /// revision that a rollback needs, and a new source may read records that could count twice in rolling
-    /// features.
+    /// Overrides some safety checks. A derived column may then be redefined, a feature may read scores that
+    /// a job has replaced, a binding may lose the earlier revision that a rollback needs, and a new source
+    /// may read records that could count twice in rolling features.
     pub force: bool,
     /// The columns to drop, by the name of their map: see [`with_dropped`](Self::with_dropped).
     pub dropped: BTreeMap<String, Vec<String>>,

@@ -253,8 +253,8 @@ impl Retrieved {
 pub struct Caveats {
     /// The pairs that lack a value because the stored rows do not determine it.
     pub incomplete: u64,
-    /// The pairs that leave out an earlier row, which arrived more than the map's `lateness` after its event
-    /// time. Usually old rows were written without the option `history`.
+    /// The pairs that leave out a row within their window, which arrived more than the map's `lateness` after
+    /// its event time. Usually old rows were written without the option `history`.
     pub delayed: u64,
 }
 

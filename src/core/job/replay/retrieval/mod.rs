@@ -69,7 +69,7 @@ pub struct RetrievedBatch {
     pub values: Vec<u8>,
     /// How many of them lack a value because the stored rows do not determine it.
     pub incomplete: u32,
-    /// How many pairs leave out an earlier row that arrived long after its event time.
+    /// How many pairs leave out a row within their window that arrived long after its event time.
     pub delayed: u32,
 }
 
