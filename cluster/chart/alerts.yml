@@ -336,6 +336,16 @@ groups:
           summary: "the backup {{ $labels.backup }} keeps failing"
           description: Earlier backups are kept, and the cluster keeps retrying. Run `embergrid get backup` to see the error.
 
+      - alert: EmbergridArchiveFailing
+        expr: max by (job, map) (embergrid_archive_failing) > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "the archive of the map {{ $labels.map }} is failing"
+          description: >-
+            Nothing is lost, but rows may stay in memory until the nodes are full and reject writes. Run `embergrid map archive {{ $labels.map }}`
+            to see the error.
+
       - alert: EmbergridAbsent
         expr: absent(embergrid_partitions)
         for: 1m

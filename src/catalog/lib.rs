@@ -112,6 +112,10 @@ pub use job::{
 pub use limits::*;
 pub use map::{
     Map, MapKind,
+    archive::{
+        Archive, ArchiveChange, ArchiveOwner, ArchiveReport, ArchiveRequest, ArchiveState, ArchiveSummary,
+        MapIdentity,
+    },
     processor::{Invocation, ProcessorVersion, Processors},
     purge::Purge,
 };

@@ -31,6 +31,7 @@ use crate::{
     cluster::{configuration::Configuration, format::Format, invariants, member::Member, restart::Restart},
     command::{Command, Response},
     job::Job,
+    map::archive::ArchiveState,
     map::{Map, purge::Purge},
     model::{Model, ModelVersion},
     resource::{Stored, resource_versions::ResourceVersions},
@@ -86,6 +87,7 @@ pub struct Catalog {
     pub(super) stored: Stored,
     pub(super) resource_versions: ResourceVersions,
     pub(super) jobs: BTreeMap<JobId, Arc<Job>>,
+    pub(super) archives: BTreeMap<MapId, ArchiveState>,
     pub(super) users: BTreeMap<String, Arc<User>>,
     pub(super) providers: BTreeMap<String, Arc<Provider>>,
     /// The revoked tokens of present and former providers.

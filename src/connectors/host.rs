@@ -23,10 +23,10 @@ use embergrid_service::connectors::{BackupAudit, ConnectorHost, Probe, TaskRepor
 use embergrid_types::{ConnectorId, Error, Result};
 use futures_util::{FutureExt, future::BoxFuture};
 use parking_lot::Mutex;
-use tokio::task::JoinSet;
+use tokio::{runtime::Handle, task::JoinSet};
 
 use crate::{
-    Connectors, Options, adapter, backups,
+    Connectors, Options, adapter, archives, backups,
     dead_letters::retry,
     definition::{Definition, SourceDefinition},
     preview,
@@ -122,6 +122,13 @@ impl ConnectorHost for Host {
         self.shared.runtime.spawn(backups::supervise(grid, self.shared.options.clone(), audit));
     }
 
+    fn start_archives(&self, grid: Grid) {
+        let options = self.shared.options.clone();
+        let stores = Arc::new(archives::Stores { options, runtime: self.shared.runtime.clone() });
+        grid.set_archive_stores(stores.clone());
+        self.shared.runtime.spawn(archives::supervise(grid, stores));
+    }
+
     fn tasks(&self) -> BTreeMap<ConnectorId, TaskReport> {
         let tasks = self.shared.tasks.lock().clone();
         let rates = self.rates.lock();
@@ -183,6 +190,11 @@ async fn run_probe(options: Arc<Options>, catalog: Arc<Catalog>, probe: Probe) -
         Probe::Backup(name) => {
             let schedule = catalog.backup_schedules().get(&name).ok_or_else(missing)?;
             backups::check(&options, &catalog, schedule).await?;
+            Ok(Vec::new())
+        }
+        Probe::Archive(name) => {
+            let stores = archives::Stores { options, runtime: Handle::current() };
+            stores.check(&catalog, &*compile(&name)?).await?;
             Ok(Vec::new())
         }
         Probe::CleanUp(source) => {

@@ -11,6 +11,7 @@
 //! | `source`, `sink` | the part of a task that is the same for all systems |
 //! | `dead_letters` | stores the records that a task gives up, and sends them again |
 //! | `backups`, `backup_names` | takes scheduled backups; the keys of any backup, and its files in S3 |
+//! | `archives` | runs the archivers of maps; the Parquet files and the manifests of an archive |
 //! | `decode` | from the bytes of a record to its row |
 //! | `adapter` | the one place that chooses among the systems below |
 //! | `files`, `parquet`, `kafka`, `postgres`, `mqtt` | the systems |
@@ -19,6 +20,7 @@
 //! read the map.
 
 mod adapter;
+mod archives;
 mod backup_names;
 mod backups;
 mod dead_letters;

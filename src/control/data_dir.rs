@@ -24,7 +24,7 @@ const LOCK: &str = "lock";
 const NODE: &str = "node.toml";
 const DATABASE: &str = "control.redb";
 /// The format version of everything in the directory.
-const FORMAT: u32 = 28;
+const FORMAT: u32 = 29;
 
 /// The hint for an unusable data directory.
 pub(super) const RESTORE_HINT: &str = "if the disk is full, free some space. If the data directory is \

@@ -416,6 +416,7 @@ fn is_metadata(command: &Command) -> bool {
         | Command::OpenBackup { .. }
         | Command::CloseBackup(_)
         | Command::EndBackup { .. }
+        | Command::Archive { .. }
         | Command::StartNode { .. }
         | Command::FailNode { .. }
         | Command::ReturnNode { .. }

@@ -5,6 +5,7 @@
 //! effects out. That makes the protocol testable at a million steps a second. `embergrid-node` runs the
 //! machines.
 
+pub mod archive;
 pub mod backup;
 pub mod binding;
 pub mod comparison;

@@ -17,9 +17,9 @@ use super::{
 /// The version of the peer protocol. Every change increases it. Adjacent versions interoperate: a newer node
 /// uses new messages only once the cluster's format version shows that all nodes understand them (protocol
 /// rule 44).
-pub(super) const VERSION: u16 = if cfg!(feature = "next-release") { 47 } else { 46 };
+pub(super) const VERSION: u16 = if cfg!(feature = "next-release") { 48 } else { 47 };
 /// The first version that supports rolling upgrades.
-const FIRST_COMPATIBLE: u16 = 46;
+const FIRST_COMPATIBLE: u16 = 47;
 /// The longest hello, in bytes.
 pub(super) const MAX_BYTES: usize = 1 << 10;
 /// The longest address, in bytes.

@@ -85,6 +85,7 @@ impl Service {
         connectors::serve(&grid, host.as_ref());
         if let Some(host) = &host {
             host.start_backups(grid.clone(), BackupAudit(audit.clone()));
+            host.start_archives(grid.clone());
         }
 
         let mut spans = None;

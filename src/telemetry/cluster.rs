@@ -3,7 +3,8 @@
 use embergrid_types::NodeId;
 
 use super::{
-    backups::BackupState, metrics::Metrics, rollouts::RolloutState, verifications::VerificationState,
+    archives::ArchiveState, backups::BackupState, metrics::Metrics, rollouts::RolloutState,
+    verifications::VerificationState,
 };
 
 /// The state of the cluster as one node sees it at one moment.
@@ -31,6 +32,8 @@ pub struct ClusterState<'a> {
     pub rollouts: Vec<RolloutState<'a>>,
     /// The backup schedules.
     pub backups: Vec<BackupState<'a>>,
+    /// The archives of maps.
+    pub archives: Vec<ArchiveState<'a>>,
     /// The maps that have had a verification.
     pub verifications: Vec<VerificationState>,
 }
@@ -62,6 +65,7 @@ impl Metrics {
 
         self.observe_rollouts(&state.rollouts);
         self.observe_backups(&state.backups);
+        self.observe_archives(&state.archives);
         self.observe_verifications(&state.verifications);
     }
 }

@@ -17,6 +17,7 @@
 //! The handles and the `observe` methods are in one file for each subject. `process.rs` and `available.rs`
 //! ask the operating system how much CPU time and memory the process uses, and how much memory it may use.
 
+mod archives;
 mod available;
 mod backups;
 mod bindings;
@@ -40,6 +41,7 @@ mod traffic;
 mod usage;
 mod verifications;
 
+pub use archives::ArchiveState;
 pub use available::available_bytes;
 pub use backups::BackupState;
 pub use bindings::BindingMetrics;

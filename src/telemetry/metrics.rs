@@ -172,6 +172,7 @@ mod tests {
             clock_skew_ms: Some(2_001),
             partitions_ahead_ms: 0,
             backups: Vec::new(),
+            archives: Vec::new(),
             verifications: Vec::new(),
             rollouts: Vec::new(),
         };

@@ -268,6 +268,12 @@ families! {
     control_voters(state): Gauge = "embergrid_control_voters",
         "Voting nodes of the control group, by `state`: `up` or `down`. Failover needs a majority.";
 
+    // The archives of maps (`archives.rs`).
+    archive_events(map): Gauge = "embergrid_archive_events", "Events in the archive of a `map`.";
+    archive_bytes(map): Gauge = "embergrid_archive_bytes", "Size of the files in the archive of a `map`.";
+    archive_failing(map): Gauge = "embergrid_archive_failing",
+        "1 while the archive of a `map` cannot be written, compacted or erased, otherwise 0.";
+
     // Scheduled backups (`backups.rs`).
     backup_age(backup): Gauge = "embergrid_backup_age_seconds",
         "Time since the last complete `backup` began. Before the first backup, the time since the schedule \

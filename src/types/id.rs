@@ -225,9 +225,9 @@ impl fmt::Debug for Digest {
 impl MapId {
     /// The most maps that a cluster ever creates.
     pub const MAX_MAPS: u32 = 1 << 24;
-    /// The number of parts that can name a section; the two highest parts are other tables. Section numbers
+    /// The number of parts that can name a section; the four highest parts are other tables. Section numbers
     /// are never reused, so this bounds the sections of a map, retired ones included.
-    pub const SECTION_NUMBERS: usize = 125;
+    pub const SECTION_NUMBERS: usize = 123;
     /// The ids from this one on name hidden tables: window states, outboxes, the watermarks of deliveries and
     /// of sources, and the positions of jobs.
     pub const HIDDEN: MapId = MapId(1 << 31);
@@ -236,6 +236,8 @@ impl MapId {
     pub const WATERMARKS: MapId = Self::HIDDEN;
     /// The table of the positions of all update jobs.
     pub const JOB_POSITIONS: MapId = MapId(Self::HIDDEN.0 + Self::MAX_MAPS);
+    const QUEUED_LABELS: u8 = 124;
+    const UNARCHIVED_CHANGES: u8 = 125;
     const DELIVERY_WATERMARKS: u8 = 126;
     const OUTBOX: u8 = 127;
 
@@ -260,14 +262,30 @@ impl MapId {
         self.part(Self::DELIVERY_WATERMARKS).window_states()
     }
 
+    /// The table of the changes of this map's stored rows that its archive does not have yet.
+    pub fn unarchived_changes(self) -> MapId {
+        self.part(Self::UNARCHIVED_CHANGES).window_states()
+    }
+
+    /// The table of the labels that wait until their rows are recalled from this map's archive.
+    pub fn queued_labels(self) -> MapId {
+        self.part(Self::QUEUED_LABELS).window_states()
+    }
+
+    /// The hidden tables that a map may get only with their first record, and loses when it is dropped.
+    pub fn lazy_tables(self) -> [MapId; 3] {
+        [self.delivery_watermarks(), self.unarchived_changes(), self.queued_labels()]
+    }
+
     /// Whether this is the [outbox](MapId::outbox) of a map.
     pub fn is_outbox(self) -> bool {
         self == self.outbox()
     }
 
-    /// Whether backups have this table. [Outboxes](MapId::outbox) mean nothing in another cluster.
+    /// Whether backups have this table. [Outboxes](MapId::outbox) and
+    /// [unarchived changes](MapId::unarchived_changes) refer to the log, and mean nothing in another cluster.
     pub fn is_backed_up(self) -> bool {
-        !self.is_outbox()
+        !self.is_outbox() && self != self.unarchived_changes()
     }
 
     /// The same table or section of another map.

@@ -53,7 +53,7 @@ impl From<KeyError> for super::Error {
 }
 
 /// A key's payload, unpacked.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum KeyRef<'a> {
     /// A 64-bit signed integer.
     I64(i64),

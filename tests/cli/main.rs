@@ -4,6 +4,7 @@
 
 mod alter;
 mod amplification;
+mod archive;
 mod bad_input;
 #[cfg(target_os = "linux")]
 mod budget;

@@ -177,6 +177,11 @@ impl Node {
 
     /// Founds a cluster: `n1`, `n2` and so on.
     pub(crate) fn found(count: usize) -> Vec<Self> {
+        Node::found_with(count, &[])
+    }
+
+    /// Founds a cluster with settings from the environment.
+    pub(crate) fn found_with(count: usize, settings: &[(&str, &str)]) -> Vec<Self> {
         let peers: Vec<String> = (0..count).map(|_| free_address()).collect();
         let seeds = peers.join(",");
         let expect = count.to_string();
@@ -186,6 +191,7 @@ impl Node {
             command.env("EMBERGRID_NODE__NAME", format!("n{}", number + 1));
             // A busy machine is no dead node.
             command.env("EMBERGRID_NODE__FAILURE_TIMEOUT_MS", "3000");
+            command.envs(settings.iter().copied());
             Running::spawn(command)
         };
         // None serves before all have met.

@@ -4,6 +4,7 @@
 //! description, the check of its grants, its audit record and the retries of clients follow from those. The
 //! doc comments of requests and replies become the reference, so they are written for users.
 
+mod archives;
 mod bindings;
 mod changes;
 mod cluster;
@@ -22,8 +23,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 pub use self::{
-    bindings::*, changes::*, cluster::*, connectors::*, jobs::*, queries::*, resources::*, review::*,
-    security::*, table::CALLS,
+    archives::*, bindings::*, changes::*, cluster::*, connectors::*, jobs::*, queries::*, resources::*,
+    review::*, security::*, table::CALLS,
 };
 
 /// The request of an administrative call.

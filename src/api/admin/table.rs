@@ -18,7 +18,7 @@ use crate::{
         slow_writes::SlowWriteList,
         status::ClusterStatus,
     },
-    resource::{Applied, Resource},
+    resource::{Applied, Resource, archive::ArchiveStatus},
 };
 
 /// Implements [`AdminCall`] for the request of each row, and defines [`CALLS`] and `for_each_admin_call!`.
@@ -77,6 +77,7 @@ calls! {
     SetDriftReference(binding) -> DriftReference,     Idempotent, Binding(&[Admin, Read]),    200 PUT "/v1/bindings/{binding}/reference";
 
     SetLabel(map)              -> Labelled,           Idempotent, Map(&[Label]),              200 POST "/v1/maps/{map}/label";
+    FlushArchive(map)          -> ArchiveStatus,      Idempotent, Map(&[Admin, Read]),        200 POST "/v1/maps/{map}/archive";
     DraftRules(binding)        -> RulesDraft,         Read,       Binding(&[Read]),           200 POST "/v1/bindings/{binding}/draft";
 
     ListChanges()              -> ChangeList,         Read,       Any,                        200 GET "/v1/changes";

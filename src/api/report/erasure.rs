@@ -30,6 +30,8 @@ pub struct ErasureCounts {
     pub window_states: u64,
     /// Other rows that have lost copies.
     pub copies: u64,
+    /// Rows of the archive's files that were removed, or have lost copies.
+    pub archived_rows: u64,
     /// Rows of the entities that were written during the job, and stay.
     pub later_rows: u64,
 }

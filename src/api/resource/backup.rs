@@ -77,15 +77,9 @@ impl BackupSpec {
     /// Checks everything that does not depend on the connection, and returns the times of the backups.
     pub fn check(&self) -> Checked<Cadence> {
         check_name("connection", &self.connection).map_err(SpecError::at("connection"))?;
-
-        let is_name = |name: &str| {
-            name.starts_with(|first: char| first.is_ascii_alphanumeric())
-                && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.=".contains(&byte))
-        };
-        let is_directory = |path: &str| is_text(path) && path.trim_end_matches('/').split('/').all(is_name);
-        let expected = "a relative directory such as `prod/nightly`, whose names have letters, digits, `-`, \
-                        `_`, `.` and `=`";
-        expect("path", self.path.as_deref().is_none_or(is_directory), expected)?;
+        if let Some(path) = &self.path {
+            check_directory("path", path)?;
+        }
 
         expect("keep", (1..=MAX_KEPT).contains(&self.keep), "1 to 1,000 backups")?;
         check_secret("key", self.key.as_ref())?;
@@ -104,4 +98,16 @@ impl BackupSpec {
     pub fn check_against(&self, name: &str, connection: &ConnectionSpec) -> Result<()> {
         connection.check_scope(Serves::Backups, self.directory(name))
     }
+}
+
+/// Checks the value of the key `key`, which names a directory that the cluster writes to.
+pub(super) fn check_directory(key: &str, path: &str) -> Checked<()> {
+    let is_name = |name: &str| {
+        name.starts_with(|first: char| first.is_ascii_alphanumeric())
+            && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.=".contains(&byte))
+    };
+    let is_directory = is_text(path) && path.trim_end_matches('/').split('/').all(is_name);
+    let expected = "a relative directory such as `prod/payments`, whose names have letters, digits, `-`, `_`, \
+                    `.` and `=`";
+    expect(key, is_directory, expected)
 }

@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Declaration, Spec};
 
-/// A connection holds the address and credentials of an external system. Sources, sinks and backups refer to
-/// it by name. The key `type` selects the system.
+/// A connection holds the address and credentials of an external system. Sources, sinks, backups and archives
+/// refer to it by name. The key `type` selects the system.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "type", rename_all = "snake_case")]
 pub enum ConnectionSpec {
@@ -64,7 +64,7 @@ impl Spec for ConnectionSpec {
 /// The users of a connection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ConnectionStatus {
-    /// The sources, sinks and backups that use the connection.
+    /// The sources, sinks, backups and archived maps that use the connection.
     pub used_by: Vec<String>,
 }
 
@@ -81,6 +81,8 @@ pub enum Serves {
     Both,
     /// Only scheduled backups (types `files` and `s3`).
     Backups,
+    /// Only the archives of maps (types `files` and `s3`).
+    Archives,
 }
 
 /// A reference to a secret, whose value each node reads whenever it connects.

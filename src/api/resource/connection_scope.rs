@@ -4,7 +4,7 @@
 //! A connection holds the login to an external system, and only operators may change it. Other users define
 //! the connectors (sources and sinks) that use it. The scope limits what those can reach with that login.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use embergrid_types::{Error, Result, shown_name};
 
@@ -29,14 +29,40 @@ impl ConnectionSpec {
         }
     }
 
-    /// Whether it is reserved for scheduled backups.
-    pub fn serves_backups(&self) -> bool {
-        self.scope().0 == Serves::Backups
+    /// The kind of users that it serves.
+    pub fn serves(&self) -> Serves {
+        self.scope().0
+    }
+
+    /// Whether sources or sinks may use it. Otherwise it is reserved for backups, or for archives.
+    pub fn serves_connectors(&self) -> bool {
+        !matches!(self.serves(), Serves::Backups | Serves::Archives)
     }
 
     /// The connection's `paths`, `topics` or `tables`; none if it allows all.
     pub fn allow_list(&self) -> Option<&[String]> {
         self.scope().1
+    }
+
+    /// One of its directories, as a path that is the same through any connection. Buckets are told apart only
+    /// by their names, not by their endpoints.
+    pub fn place(&self, directory: &str) -> PathBuf {
+        PathBuf::from(match self {
+            ConnectionSpec::Files(files) => format!("files/{}/{directory}", files.directory),
+            ConnectionSpec::S3(s3) => format!("s3/{}/{directory}", s3.bucket),
+            other => other.type_name().to_owned(),
+        })
+    }
+
+    /// Whether its users may use a [place](Self::place), or anything in it.
+    pub fn reaches(&self, target: &Path) -> bool {
+        // Without an allow-list, they may use the whole connection.
+        let allowed: Vec<&str> = match self.allow_list() {
+            Some(paths) => paths.iter().map(String::as_str).collect(),
+            None => vec![""],
+        };
+        let mut places = allowed.into_iter().map(|directory| self.place(directory));
+        places.any(|place| target.starts_with(&place) || place.starts_with(target))
     }
 
     /// Checks the form of the allow-list.
@@ -68,10 +94,14 @@ impl ConnectionSpec {
             (_, Serves::Backups) => {
                 Some("does not have `serves = \"backups\"`, so sources could read the backups")
             }
+            (_, Serves::Archives) => {
+                Some("does not have `serves = \"archives\"`, so sources could read the archive")
+            }
             (Serves::Both, _) => None,
             (Serves::Sources, _) => Some("serves only sources"),
             (Serves::Sinks, _) => Some("serves only sinks"),
             (Serves::Backups, _) => Some("serves only backups"),
+            (Serves::Archives, _) => Some("serves only archives"),
         };
         if let Some(rejection) = rejection {
             return Err(Error::invalid(format!("its connection {rejection}")).hint(WIDEN));

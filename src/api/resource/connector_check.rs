@@ -34,8 +34,8 @@ impl ConnectionSpec {
         let holds_files = matches!(self, ConnectionSpec::Files(_) | ConnectionSpec::S3(_));
         expect(
             "serves",
-            holds_files || !self.serves_backups(),
-            "`sources`, `sinks` or `both`: only `files` and `s3` hold backups",
+            holds_files || self.serves_connectors(),
+            "`sources`, `sinks` or `both`: only `files` and `s3` hold backups and archives",
         )?;
 
         match self {

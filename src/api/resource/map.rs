@@ -24,6 +24,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Spec, SpecError,
+    archive::{ArchiveSpec, ArchiveStatus},
     context::{self, ComputedSpec, ContextSpec},
     file::parse_one,
     rolling::RollingSpec,
@@ -83,6 +84,9 @@ pub struct MapSpec {
     /// Features that come from other entities, such as the merchant of a payment, or from other maps.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub context: Option<ContextSpec>,
+    /// An archive, which keeps the map's events as Parquet files after they have left memory.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub archive: Option<ArchiveSpec>,
 }
 
 impl Spec for MapSpec {
@@ -185,6 +189,9 @@ pub struct MapStatus {
     pub layout: String,
     /// The unique ID of the map. If you drop the map and create it again, it gets a new ID.
     pub uid: String,
+    /// The state of the map's archive, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub archive: Option<ArchiveStatus>,
 }
 
 impl MapSpec {
@@ -240,6 +247,7 @@ impl MapSpec {
             ttl: file.expiry.ttl_ms.map(time),
             max_idle: file.expiry.max_idle_ms.map(time),
             requires_approval: file.requires_approval,
+            archive: file.archive.as_ref().map(ArchiveSpec::of),
             rolling,
             key,
         }
@@ -299,6 +307,7 @@ impl MapSpec {
             rolling,
             enrichment,
             expiry: self.expiry()?,
+            archive: self.archive.as_ref().map(|archive| archive.check(name, self)).transpose()?,
             max_memory: max_memory.map_err(SpecError::at("max_memory"))?,
             requires_approval: self.requires_approval,
         })

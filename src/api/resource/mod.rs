@@ -6,6 +6,7 @@
 //! users.
 
 mod applied;
+pub mod archive;
 pub mod backup;
 pub mod binding;
 pub mod cadence;

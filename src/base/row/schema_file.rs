@@ -39,12 +39,28 @@ pub struct MapFile {
     /// When rows expire.
     #[serde(default)]
     pub expiry: Expiry,
+    /// Its archive, which keeps the events after they have left memory.
+    #[serde(default)]
+    pub archive: Option<ArchiveSettings>,
     /// The limit of its rows and window states in the whole cluster, in bytes.
     #[serde(default)]
     pub max_memory: Option<u64>,
     /// Whether a change of how its rows are scored and decided needs a second approver.
     #[serde(default)]
     pub requires_approval: bool,
+}
+
+/// The settings of a map's archive.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ArchiveSettings {
+    /// The name of the connection that has the files.
+    pub connection: String,
+    /// The archive's directory, relative to the connection and without a slash at its end.
+    pub path: String,
+    /// The age at which events are deleted from the archive, in milliseconds. `None` keeps them for ever.
+    pub keep_ms: Option<u64>,
+    /// The longest wait of an event for the archiver, in milliseconds, if the spec states it.
+    pub max_age_ms: Option<u64>,
 }
 
 /// The policy for a write that adds bytes while a node that must store them is at its memory limit.
@@ -72,6 +88,7 @@ impl MapFile {
             rolling: None,
             enrichment: Enrichment::default(),
             expiry: Expiry::default(),
+            archive: None,
             max_memory: None,
             requires_approval: false,
         }

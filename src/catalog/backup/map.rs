@@ -97,6 +97,8 @@ impl Metadata {
                 renamed.copy_of = Some(map.original_name().to_owned());
                 // If the copy were protected, it would hold back changes of the live maps that it looks up.
                 renamed.requires_approval = false;
+                // The archive belongs to the original, which may still be writing it.
+                renamed.archive = None;
             }
             stored.maps.insert(member.id, Arc::new(renamed));
         }

@@ -29,6 +29,7 @@ pub(crate) fn describe(before: &Map, after: &Map) -> Vec<String> {
         columns(before, after),
         ttl(before.expiry, after.expiry),
         max_idle(before.expiry, after.expiry),
+        super::archives::describe(before, after),
         max_memory(before, after),
         requires_approval(before, after),
         conversion(before, after),

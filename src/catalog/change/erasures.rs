@@ -1,8 +1,9 @@
 //! The catalog's part in an erasure, the job that removes all data of some entities (protocol rule 95).
 //!
-//! The partitions do the work, in the four [`STAGES`]. They remove the entities' rows, then their window
+//! The partitions do the work, in several [`stages`]. They remove the entities' rows, then their window
 //! states (the summaries of their events for rolling features), then the copies of their values in other
-//! rows. Finally the nodes *purge*: they delete the logs and snapshots from before the erasure. `jobs` calls
+//! rows. If the map has an archive, its files are rewritten next. Finally the nodes *purge*:
+//! they delete the logs and snapshots from before the erasure. `jobs` calls
 //! [`end_stage`] between two stages, and `job_start` uses [`twin`] to recognize a repeated request.
 //!
 //! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
@@ -18,19 +19,26 @@ use embergrid_types::{JobId, MapId, Result, Timestamp};
 use super::jobs::job_mut;
 use crate::{
     job::{Erasure, JobStage, JobTally, JobTask},
+    map::Map,
     state::Catalog,
 };
 
-/// The stages of every erasure, in order.
-pub(super) const STAGES: [JobStage; 4] =
-    [JobStage::EraseRows, JobStage::EraseWindows, JobStage::EraseCopies, JobStage::Purge];
+/// The stages of an erasure in a map, in order.
+pub(super) fn stages(map: &Map) -> Vec<JobStage> {
+    let mut stages = vec![JobStage::EraseRows, JobStage::EraseWindows, JobStage::EraseCopies];
+    if map.archive.is_some() {
+        stages.push(JobStage::EraseArchive);
+    }
+    stages.push(JobStage::Purge);
+    stages
+}
 
 /// Finds an erasure of exactly these entities that is still removing rows. A repeated request joins that job
 /// unchanged, so that retries cannot delay it.
 pub(super) fn twin(catalog: &Catalog, map: MapId, subjects: &Subjects) -> Option<JobId> {
     let mut removing_rows = catalog
         .jobs()
-        .filter(|job| job.map == map && job.state == JobState::Running && job.stage == STAGES[0]);
+        .filter(|job| job.map == map && job.state == JobState::Running && job.stage == JobStage::EraseRows);
     let twin =
         removing_rows.find(|job| job.erasure().is_some_and(|erasure| erasure.subjects == *subjects))?;
     Some(twin.id)
@@ -43,6 +51,7 @@ impl Erasure {
             JobStage::EraseRows => self.counts.rows += done,
             JobStage::EraseWindows => self.counts.window_states += done,
             JobStage::EraseCopies => self.counts.copies += done,
+            JobStage::EraseArchive => self.counts.archived_rows += done,
             _ => {}
         }
     }
@@ -58,13 +67,15 @@ pub(super) fn end_stage(
     at: Timestamp,
 ) -> Result<bool> {
     let map = catalog.job(id)?.map;
-    // Once the copies are cleared, only logs and snapshots still have the erased values.
-    let purge = if stage == JobStage::EraseCopies { Some(catalog.begin_purge(map)) } else { None };
+    // Before the last stage, only logs and snapshots still have the erased values.
+    let purge = if catalog.job(id)?.stage == JobStage::Purge { Some(catalog.begin_purge(map)) } else { None };
 
     let JobTask::Erase(erasure) = &mut job_mut(catalog, id)?.task else { return Ok(false) };
     erasure.count(stage, tally.done);
-    if let Some(purge) = purge {
+    if stage == JobStage::EraseCopies {
         erasure.counts.later_rows = tally.later;
+    }
+    if let Some(purge) = purge {
         erasure.purge = purge;
     }
 
@@ -79,6 +90,6 @@ pub(super) fn end_stage(
         map.erased_at = map.erased_at.max(Some(at));
     }
 
-    // After `EraseRows` partitions must learn the new `erasures`, and after `EraseCopies` the purge.
-    Ok(stage != JobStage::EraseWindows)
+    // After `EraseRows` partitions must learn the new `erasures`, and before `Purge` the purge.
+    Ok(stage == JobStage::EraseRows || purge.is_some())
 }

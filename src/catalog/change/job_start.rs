@@ -74,7 +74,7 @@ pub(crate) fn start(catalog: &mut Catalog, mut new: NewJob) -> Change {
         }
         JobTask::Erase(erasure) => match erasures::twin(catalog, map.id, &erasure.subjects) {
             Some(first) => jobs::answer(first, JobState::Running),
-            None => add(catalog, new, &erasures::STAGES, None),
+            None => add(catalog, new, &erasures::stages(&map), None),
         },
         JobTask::Compact => {
             // The partitions that an earlier compaction has finished may hold the columns that are dropped

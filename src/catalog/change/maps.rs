@@ -24,7 +24,7 @@ use embergrid_definitions::{
 use embergrid_types::{Class, Error, ErrorDetail, KeyKind, MapId, Result, SchemaId};
 
 use super::{
-    check_limit,
+    archives, check_limit,
     dropping::{self, Drops},
     enrichment, features, jobs, latest, listing, recreation, take,
 };
@@ -134,6 +134,7 @@ fn alter(catalog: &mut Catalog, map: &Map, file: &MapFile, consent: Consent<'_>)
     check_same_key(map, file)?;
     let Drops { columns: dropped, redefined } = dropping::find(map, file, consent.dropped)?;
     latest::check_kept(map, file, &dropped)?;
+    archives::check_change(catalog, map, file, consent.force)?;
     if !dropped.is_empty() {
         check_no_update(catalog, map)?;
     }
@@ -231,6 +232,7 @@ pub(crate) fn check(catalog: &Catalog, name: &str) -> Result<()> {
     enrichment::check_labels_not_copied(catalog, map)?;
     enrichment::check_no_cycle(catalog, map)?;
     check_unstored(catalog, map)?;
+    archives::check_columns(map)?;
     Enricher::compile(map.shape(), catalog.partition_count, &|name| Ok(catalog.map(name)?.shape()))?;
 
     for lookup in map.enrichment.lookups() {
@@ -349,6 +351,7 @@ pub(super) fn add(catalog: &mut Catalog, file: &MapFile, latest_of: Option<MapId
         rolling: file.rolling.clone(),
         enrichment: file.enrichment.clone(),
         expiry: file.expiry,
+        archive: None,
         had_expiry: false,
         erasures: 0,
         erased_at: None,
@@ -356,6 +359,7 @@ pub(super) fn add(catalog: &mut Catalog, file: &MapFile, latest_of: Option<MapId
         copy_of: None,
         freeze: None,
     };
+    map.archive = archives::define(catalog, &map, file.archive.as_ref())?;
     // `level` is the newest schema that has added to the enrichment, and `ready` the newest whose features
     // new rows may read. A new map has no rows, so none of its features waits for a backfill.
     map.enrichment.ready = map.level();
@@ -408,7 +412,8 @@ pub(super) fn evolve(catalog: &mut Catalog, map: &Map, file: &MapFile, dropped: 
     let rolling = features::evolve(altered.rolling.as_ref(), file.rolling.as_ref(), id)?;
     let enrichment = enrichment::evolve(&altered.enrichment, &file.enrichment, id, &map.name)?;
     enrichment::check_new_labels(present, dropped, &altered.enrichment, &enrichment)?;
-    let altered = Map { rolling, enrichment, ..altered };
+    let mut altered = Map { rolling, enrichment, ..altered };
+    altered.archive = archives::define(catalog, &altered, file.archive.as_ref())?;
 
     // Only a change of the columns needs a new schema.
     let requested = features::with_generated_columns(requested, present, dropped)?;
@@ -456,6 +461,7 @@ fn replace(catalog: &mut Catalog, before: &Map, mut map: Map) {
     };
     jobs::fail(catalog, has_nothing_to_compute, "its features were retired");
 
+    archives::follow(catalog, before, &map);
     let had_expiry = before.had_expiry || before.expiry != Expiry::default();
     catalog.stored.maps.insert(map.id, Arc::new(Map { had_expiry, ..map }));
 }
@@ -544,6 +550,7 @@ pub(crate) fn drop(catalog: &mut Catalog, name: &str) -> Result<()> {
     latest::undeclare(catalog, &map);
     catalog.stored.map_ids.remove(name);
     catalog.stored.maps.remove(&id);
+    catalog.archives.remove(&id);
 
     let is_erasure = |job: &Job| job.map == id && job.erasure().is_some();
     let was_erasing = jobs::active(catalog).any(|job| is_erasure(job));

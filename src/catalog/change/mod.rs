@@ -12,6 +12,7 @@
 
 pub(super) mod alterations;
 mod approvals;
+pub(crate) mod archives;
 mod authorities;
 pub(super) mod bindings;
 mod configurations;
@@ -146,6 +147,10 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
         Command::RecordUser(claims) => providers::record_user(catalog, claims),
         Command::EndBackup { schedule, outcome } => {
             catalog.end_backup(schedule, outcome)?;
+            Ok((Response::Done, false))
+        }
+        Command::Archive { map, since, change } => {
+            catalog.change_archive(*map, *since, change)?;
             Ok((Response::Done, false))
         }
         Command::AddAuthority { authority, is_first } => authorities::add(catalog, authority, *is_first),

@@ -31,6 +31,7 @@ use crate::{
     },
     connector::command::ConnectorCommand,
     job::{JobChange, NewJob},
+    map::archive::ArchiveChange,
     model::{
         ModelVersion,
         blob::{Blob, VersionReference},
@@ -278,6 +279,15 @@ pub enum Command {
         schedule: String,
         /// The backup, or the reason why it has failed.
         outcome: std::result::Result<CompleteBackup, String>,
+    },
+    /// Sends a request to the archiver of a map, or records its report.
+    Archive {
+        /// The map.
+        map: MapId,
+        /// The [version](crate::Archive::since) of the archive that the sender knows.
+        since: CatalogVersion,
+        /// The request or the report.
+        change: ArchiveChange,
     },
     /// Adds a CA for client connections. The first is active immediately; a later one is announced.
     AddAuthority {

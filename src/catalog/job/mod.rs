@@ -278,6 +278,8 @@ pub enum JobStage {
     EraseWindows,
     /// Each partition clears the copies of their values in its rows.
     EraseCopies,
+    /// The map's archiver rewrites the files that have their rows or copies of their values.
+    EraseArchive,
     /// Each node waits until all have purged their logs.
     Purge,
     /// Each node compares the features in its rows with those of a replay.
@@ -327,6 +329,7 @@ impl JobStage {
             JobStage::EraseRows | JobStage::VerifyRows => "rows",
             JobStage::EraseWindows => "windows",
             JobStage::EraseCopies => "copies",
+            JobStage::EraseArchive => "archive",
             JobStage::Purge => "purge",
             JobStage::VerifyStates => "states",
         }
@@ -486,7 +489,8 @@ impl Job {
 
     /// Whether the job has work to do in a partition.
     pub fn is_open(&self, partition: PartitionId) -> bool {
-        let runs_elsewhere = matches!(self.task, JobTask::Backtest { home, .. } if home != partition);
+        let runs_elsewhere = self.stage == JobStage::EraseArchive
+            || matches!(self.task, JobTask::Backtest { home, .. } if home != partition);
         self.state == JobState::Running && !self.finished.contains(&partition) && !runs_elsewhere
     }
 

@@ -8,10 +8,12 @@
 //!
 //! Two operations on the rows of a map also keep state in the catalog. [`processor`] has the entry
 //! processors, which are WebAssembly modules that change a row in place. [`purge`] tracks the removal of
-//! erased rows and dropped maps from the logs and snapshots of all nodes.
+//! erased rows and dropped maps from the logs and snapshots of all nodes. [`archive`] has the state of the
+//! Parquet files in which a map keeps its old events.
 //!
 //! Numbered rules are those of `src/docs/internals/protocol.md`.
 
+pub(crate) mod archive;
 pub(crate) mod processor;
 pub(crate) mod purge;
 
@@ -30,6 +32,8 @@ use embergrid_definitions::{
 };
 use embergrid_types::{Digest, Error, KeyKind, MapId, Result, SchemaId, Timestamp};
 use serde::{Deserialize, Serialize};
+
+use self::archive::Archive;
 
 /// A map of the cluster.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -63,6 +67,8 @@ pub struct Map {
     pub enrichment: Enrichment,
     /// The settings by which its rows expire.
     pub expiry: Expiry,
+    /// Its archive, which keeps the events after they have left memory.
+    pub archive: Option<Archive>,
     /// Whether an earlier definition had a `ttl` or a `max_idle`.
     pub had_expiry: bool,
     /// A fencing token that rises when an erasure has removed its rows. Partitions reject the results of jobs

@@ -4,10 +4,7 @@
 //! A backup has the rows of all maps, whoever may read them. Besides storing schedules, this module therefore
 //! keeps each directory private: see [`check_all`].
 
-use std::{
-    path::{Path, PathBuf},
-    sync::Arc,
-};
+use std::{path::PathBuf, sync::Arc};
 
 use embergrid_api::resource::{
     Spec, SpecError,
@@ -173,15 +170,15 @@ pub(super) fn check_all(catalog: &Catalog) -> Result<()> {
         let connection = catalog.connection(&schedule.spec.connection)?;
         schedule.spec.check_against(name, connection).map_err(within)?;
 
-        let place = place(connection, schedule.directory());
+        let place = connection.place(schedule.directory());
         if let Some((other, _)) = taken.iter().find(|(_, taken)| *taken == place) {
             let error = Error::conflict(format!("the backup `{other}` has the same directory"));
             return Err(within(error.hint("give each its own `path`")));
         }
 
         let mut others =
-            catalog.stored.connectors.connections.iter().filter(|(_, other)| !other.serves_backups());
-        if let Some((other, _)) = others.find(|(_, other)| reaches(other, &place)) {
+            catalog.stored.connectors.connections.iter().filter(|(_, other)| other.serves_connectors());
+        if let Some((other, _)) = others.find(|(_, other)| other.reaches(&place)) {
             let error = Error::conflict(format!(
                 "the sources and sinks of the connection `{other}` could use its directory"
             ));
@@ -198,7 +195,7 @@ pub(super) fn check_all(catalog: &Catalog) -> Result<()> {
 /// Makes a backup due for the schedules of a connection whose new `spec` points to another place, because
 /// that place has no backup yet. It must be called before the spec is stored.
 pub(super) fn follow_connection(catalog: &mut Catalog, name: &str, spec: &ConnectionSpec, at: Timestamp) {
-    let moves = catalog.connection(name).is_ok_and(|before| place(before, "") != place(spec, ""));
+    let moves = catalog.connection(name).is_ok_and(|before| before.place("") != spec.place(""));
     if !moves {
         return;
     }
@@ -210,25 +207,4 @@ pub(super) fn follow_connection(catalog: &mut Catalog, name: &str, spec: &Connec
             schedule.applied_at = at;
         }
     }
-}
-
-/// A directory of a connection, as a path that is the same through any connection. Buckets are told apart
-/// only by their names, not by their endpoints.
-fn place(connection: &ConnectionSpec, directory: &str) -> PathBuf {
-    PathBuf::from(match connection {
-        ConnectionSpec::Files(files) => format!("files/{}/{directory}", files.directory),
-        ConnectionSpec::S3(s3) => format!("s3/{}/{directory}", s3.bucket),
-        other => other.type_name().to_owned(),
-    })
-}
-
-/// Whether the connectors of a connection may use a [`place`], or anything in it.
-fn reaches(connection: &ConnectionSpec, target: &Path) -> bool {
-    // Without an allow list, the connectors may use the whole connection.
-    let allowed: Vec<&str> = match connection.allow_list() {
-        Some(paths) => paths.iter().map(String::as_str).collect(),
-        None => vec![""],
-    };
-    let mut places = allowed.into_iter().map(|directory| place(connection, directory));
-    places.any(|place| target.starts_with(&place) || place.starts_with(target))
 }

@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     access::user::Action,
-    change::{check_limit, listing},
+    change::{archives, check_limit, listing},
     limits::MAX_CONNECTIONS,
     state::Catalog,
 };
@@ -59,7 +59,9 @@ impl Kind for ConnectionSpec {
         let sinks = catalog.sinks().iter().map(|(name, sink)| (name, &sink.spec.connection));
         let backups =
             catalog.backup_schedules().iter().map(|(name, schedule)| (name, &schedule.spec.connection));
-        let users = sources.chain(sinks).chain(backups).filter(|(_, used)| is_this(used));
+        let archives =
+            catalog.maps().filter_map(|map| Some((&map.name, &map.archive.as_ref()?.settings.connection)));
+        let users = sources.chain(sinks).chain(backups).chain(archives).filter(|(_, used)| is_this(used));
         ConnectionStatus { used_by: users.map(|(name, _)| name.clone()).collect() }
     }
 
@@ -119,6 +121,7 @@ impl Kind for ConnectionSpec {
 
     fn finish(catalog: &mut Catalog, name: &str) -> Result<()> {
         connector::check_all(catalog, &|_, connection| connection == name)?;
+        archives::check_places(catalog)?;
         backup::check_all(catalog)
     }
 
@@ -130,7 +133,7 @@ impl Kind for ConnectionSpec {
 
     fn changes(before: Option<&Self>, _: &Self) -> Vec<String> {
         match before {
-            Some(before) if !before.serves_backups() => {
+            Some(before) if before.serves_connectors() => {
                 vec!["its sources and sinks connect again, and keep their positions".to_owned()]
             }
             _ => Vec::new(),

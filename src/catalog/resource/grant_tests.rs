@@ -103,6 +103,7 @@ const REFERENCES: &[Sample] = &[
     ("map.context.lookups.map map.context.lookups.columns map.context.lookups.static", MAP, "context.lookups = [{ name = 'l', map = 'other', key = 'card', columns = ['income'], static = true }]", "admin:m read:m read:other"),
     ("map.context.lookups.windows", MAP, "context.lookups = [{ name = 'l', windows = 'other.card', key = 'card', columns = ['n'] }]", "admin:m read:m read:other"),
     ("map.rolling.latest.map map.rolling.latest.columns map.rolling.latest.silent_after map.rolling.latest.forget_after", MAP, "rolling.latest = { map = 'cards', columns = ['radius'], silent_after = '5m', forget_after = '1d' }", "admin:m read:m admin:cards"),
+    ("map.archive.connection map.archive.path map.archive.keep map.archive.max_age", MAP, "archive = { connection = 'lake', path = 'm', max_age = '1m' }", "admin:m read:m connect:lake"),
     ("binding.map binding.model", BINDING, "", "admin:m read:m predict:cancer"),
     ("source.map source.connection", SOURCE, "connection = 'bus'\ntopic = 't'", "admin:m connect:bus"),
     ("source.topic", SOURCE, "connection = 'bus'\ntopic = 'out'", "admin:m connect:bus read:other"),

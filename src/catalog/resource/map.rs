@@ -13,6 +13,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use embergrid_api::resource::{
     Spec, SpecError,
     binding::BindingSpec,
+    connection::ConnectionSpec,
     map::{MapSpec, MapStatus},
 };
 use embergrid_base::row::{PROVENANCE_PREFIX, schema_file::MapFile};
@@ -20,14 +21,14 @@ use embergrid_types::{Error, ErrorDetail, Result, Timestamp};
 
 use super::{
     change_set::{ChangeSet, Definition},
-    connector,
+    connection, connector,
     kind::{Kind, KindInfo, Need},
     neighbours,
 };
 use crate::{
     access::user::Action,
     change::{
-        alterations, bindings, job_start, latest,
+        alterations, archives, bindings, job_start, latest,
         maps::{self, Consent},
     },
     command::Command,
@@ -39,11 +40,13 @@ use crate::{
 impl Kind for MapSpec {
     const INFO: KindInfo = KindInfo {
         owns: Some("all its rows"),
+        depends_on: &[ConnectionSpec::KIND],
         ..KindInfo::new(
             "To view a map, you need any grant on it, and `read` to see its expressions. To apply or delete \
              it, you need `admin`. Applying also requires `read` if the map has expressions or gains \
              features, and `read` and `write` to drop or redefine a column. A lookup requires `read` on the \
-             other map. `rolling.latest` requires `read` on this map and `admin` on the second map.",
+             other map. `rolling.latest` requires `read` on this map and `admin` on the second map. `archive` \
+             requires `read` on the map and `connect` on its connection.",
         )
     };
 
@@ -75,13 +78,16 @@ impl Kind for MapSpec {
             bindings: catalog.bindings_of(map.id).map(|binding| binding.name.clone()).collect(),
             layout: map.layout(catalog.cluster),
             uid: format!("{:016x}{:08x}", catalog.cluster, map.id.0),
+            archive: catalog.archive_status(map),
         }
     }
 
     fn references<'a>(catalog: &'a Catalog, map: &'a Map) -> Vec<(&'static str, &'a str)> {
         let parent = map.latest_of.and_then(|id| catalog.map_by_id(id)).map(|parent| parent.name.as_str());
         let looked_up = map.enrichment.lookups().map(|lookup| lookup.map.as_str());
-        looked_up.chain(parent).map(|name| (Self::KIND, name)).collect()
+        let connection =
+            map.archive.as_ref().map(|archive| (ConnectionSpec::KIND, archive.settings.connection.as_str()));
+        looked_up.chain(parent).map(|name| (Self::KIND, name)).chain(connection).collect()
     }
 
     fn companion(file: &MapFile) -> Option<&str> {
@@ -126,6 +132,14 @@ impl Kind for MapSpec {
         // `[rolling.latest]` copies columns of this map to every reader of another one.
         if let Some(latest) = changed_latest(file, map) {
             actions.extend([Action::Read(&file.map), Action::Define(latest)]);
+        }
+
+        // An archive copies the rows to everyone who can read its files.
+        let present = map.and_then(|map| map.archive.as_ref()).map(|archive| &archive.settings);
+        if let Some(archive) = &file.archive
+            && present != Some(archive)
+        {
+            actions.extend([Action::Read(&file.map), Action::UseConnection(&archive.connection)]);
         }
         actions
     }
@@ -193,6 +207,11 @@ impl Kind for MapSpec {
             return Err(Error::invalid("`requires_approval` needs users, but the cluster has none")
                 .hint("add them first, beginning with `embergrid user add admin --can all`"));
         }
+        if let Some(archive) = &map.archive {
+            connection::check_members(catalog, catalog.connection(&archive.settings.connection)?)?;
+            archives::check_places(catalog)?;
+        }
+
         connector::check_map(catalog, map)?;
         if let Some(latest) = map.latest() {
             connector::check_map(catalog, catalog.map(&latest.map)?)?;
@@ -202,6 +221,13 @@ impl Kind for MapSpec {
 
     fn delete(catalog: &mut Catalog, name: &str) -> Result<()> {
         maps::drop(catalog, name)
+    }
+
+    fn leftovers(_: &Catalog, map: &Map) -> Vec<String> {
+        match &map.archive {
+            Some(archive) => vec![format!("the files of its archive stay in `{}`", archive.settings.path)],
+            None => Vec::new(),
+        }
     }
 
     fn changes(before: Option<&Map>, after: &Map) -> Vec<String> {
@@ -247,6 +273,7 @@ impl Map {
             rolling: self.rolling.clone(),
             enrichment: self.enrichment.clone(),
             expiry: self.expiry,
+            archive: self.archive.as_ref().map(|archive| archive.settings.clone()),
             max_memory: self.max_memory,
             requires_approval: self.requires_approval,
         })

@@ -6,6 +6,7 @@ use embergrid_base::row::Kind;
 
 use super::{command_env::CommandEnv, failure::Result};
 
+mod archive;
 mod correct;
 mod create;
 mod drop;
@@ -54,6 +55,7 @@ enum Command {
     Correct(correct::Correct),
     Label(label::Label),
     Export(export::Export),
+    Archive(archive::Archive),
     Query(query::Query),
 }
 
@@ -76,6 +78,7 @@ impl Map {
             Command::Correct(command) => command.run(env).await,
             Command::Label(command) => command.run(env).await,
             Command::Export(command) => command.run(env).await,
+            Command::Archive(command) => command.run(env).await,
             Command::Query(command) => command.run(env).await,
         }
     }

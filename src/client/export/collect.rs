@@ -18,7 +18,7 @@ use embergrid_api::{
     resource::{
         Json, Resource, Spec,
         binding::{BindingSpec, Target},
-        connection::ConnectionSpec,
+        connection::{ConnectionSpec, Serves},
         grant::Grant,
         map::MapSpec,
         model::{ModelSpec, ModelStatus, REFERENCE_FILE},
@@ -193,7 +193,9 @@ impl Plan {
                 }
                 BindingSpec::KIND => Json::of(&plan.portable_binding(&resource)?),
                 SourceSpec::KIND | SinkSpec::KIND => resource.spec.clone(),
-                ConnectionSpec::KIND if !resource.spec.parse::<ConnectionSpec>()?.serves_backups() => {
+                ConnectionSpec::KIND
+                    if resource.spec.parse::<ConnectionSpec>()?.serves() != Serves::Backups =>
+                {
                     resource.spec.clone()
                 }
                 _ => {

@@ -13,6 +13,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use embergrid_api::resource::connection::Serves;
+use embergrid_core::archive::DataFile;
 use embergrid_types::{Error, Result};
 use rustix::fs::{Mode, OFlags, openat};
 
@@ -27,7 +29,7 @@ pub(super) struct Confinement {
     /// The node's data and secrets directories, which are forbidden even under a root.
     private: Vec<PathBuf>,
     scope: Option<Scope>,
-    allows_backups: bool,
+    serves: Serves,
 }
 
 /// The directory of a connection, and the places to which links in it may lead.
@@ -56,13 +58,13 @@ impl Confinement {
             roots: options.roots.iter().map(resolve).collect(),
             private: options.data_dir.iter().chain(&options.secrets_dir).map(resolve).collect(),
             scope: None,
-            allows_backups: false,
+            serves: Serves::Both,
         }
     }
 
-    /// Sets whether the files of scheduled backups may be used.
-    pub(super) fn with_backups(self, allows_backups: bool) -> Self {
-        Confinement { allows_backups, ..self }
+    /// Sets what the connection serves, which decides whether it may use the files of backups or of archives.
+    pub(super) fn serving(self, serves: Serves) -> Self {
+        Confinement { serves, ..self }
     }
 
     /// Narrows the confinement to `directory`, in which links may lead only into the relative directories
@@ -130,10 +132,14 @@ impl Confinement {
             ));
         }
 
-        // The catalog keeps other connections away from the directory of a backup schedule, but it sees no
-        // links or mounts. So backups are also recognized here, by the names of their directories.
-        if !self.allows_backups && existing.iter().filter_map(|name| name.to_str()).any(backup_names::is_name)
-        {
+        // The catalog keeps other connections away from the directories of backups and archives, but it sees
+        // no links or mounts. So both are also recognized here, by the names of their directories.
+        let names = || existing.iter().filter_map(|name| name.to_str());
+        if self.serves != Serves::Archives && names().any(|name| name.starts_with(DataFile::DAY_PREFIX)) {
+            return Err(Error::invalid(format!("{} is in the archive of a map", path.display()))
+                .hint("only a connection with `serves = \"archives\"` may use it"));
+        }
+        if self.serves != Serves::Backups && names().any(backup_names::is_name) {
             return Err(Error::invalid(format!(
                 "{} is in a directory with the name of a scheduled backup",
                 path.display()

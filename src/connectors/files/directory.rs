@@ -44,7 +44,7 @@ pub(super) struct Directory {
     path: Arc<Path>,
     /// The relative directories that the connection allows; the empty path stands for all.
     allowed: Arc<[PathBuf]>,
-    serves_backups: bool,
+    serves: Serves,
 }
 
 impl Directory {
@@ -53,17 +53,16 @@ impl Directory {
             Some(paths) => paths.iter().map(PathBuf::from).collect(),
             None => Arc::from([PathBuf::new()]),
         };
-        let serves_backups = connection.serves == Serves::Backups;
         Directory {
             options: options.clone(),
             path: Path::new(&connection.directory).into(),
             allowed,
-            serves_backups,
+            serves: connection.serves,
         }
     }
 
     fn confinement(&self) -> Confinement {
-        Confinement::new(&self.options).with_backups(self.serves_backups)
+        Confinement::new(&self.options).serving(self.serves)
     }
 
     /// Reads may follow links, but only into the directories that the connection allows.
@@ -196,7 +195,7 @@ impl Directory {
         let mut full = self.path.to_path_buf();
         let mut directory = confinement.open(&full)?;
         // A backup holds all rows of the cluster, so its directories are private to the node's user.
-        let mode = Mode::from_raw_mode(if self.serves_backups { 0o700 } else { 0o777 });
+        let mode = Mode::from_raw_mode(if self.serves == Serves::Backups { 0o700 } else { 0o777 });
 
         for name in path.split('/').filter(|name| !name.is_empty()) {
             full.push(name);

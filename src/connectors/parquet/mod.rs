@@ -54,13 +54,13 @@ use crate::files::{Object, Store, blocking};
 const OP: &str = "__op";
 
 /// A file of a store, for use on a blocking thread.
-struct StoredFile {
-    store: Store,
-    object: Object,
-    runtime: Handle,
+pub(crate) struct StoredObject {
+    pub(crate) store: Store,
+    pub(crate) object: Object,
+    pub(crate) runtime: Handle,
 }
 
-impl RandomAccess for StoredFile {
+impl RandomAccess for StoredObject {
     fn size(&self) -> u64 {
         self.object.size
     }
@@ -71,6 +71,6 @@ impl RandomAccess for StoredFile {
 }
 
 async fn read_footer(store: &Store, object: &Object) -> Result<Footer> {
-    let file = StoredFile { store: store.clone(), object: object.clone(), runtime: Handle::current() };
+    let file = StoredObject { store: store.clone(), object: object.clone(), runtime: Handle::current() };
     blocking(move || Footer::read(Arc::new(file))).await
 }

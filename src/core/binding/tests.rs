@@ -45,6 +45,7 @@ fn map() -> Map {
         enrichment: Default::default(),
         expiry: Default::default(),
         events: false,
+        archive: None,
         had_expiry: false,
         max_memory: None,
         requires_approval: false,

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{EventPage, EventQuery};
 use crate::{
+    archive::{ArchiveReader, Selection},
     binding::{Compiled, Scores},
     partition::{Barrier, JobWork, MapView, WorkReply},
     store::{Reader, Record},
@@ -45,6 +46,15 @@ pub trait Host: Send + Sync {
     /// Reads a prefix of the `wanted` rows, in their order, from whichever nodes have them. It returns as
     /// many as fit into a bounded amount of memory, and at least one. A row that does not exist is `None`.
     fn read_rows<'a>(&'a self, wanted: &'a [WantedRow]) -> HostFuture<'a, Vec<Option<Record>>>;
+
+    /// Waits until the archive of a map has everything that was committed before the call, and opens it.
+    fn read_archive<'a>(
+        &'a self,
+        _map: &'a Arc<MapView>,
+        _selection: Selection,
+    ) -> HostFuture<'a, ArchiveReader> {
+        Box::pin(async { Err(Error::internal("this host has no archives")) })
+    }
 
     /// Whether clients have lately sent requests whose latency matters.
     fn has_live_requests(&self) -> bool {

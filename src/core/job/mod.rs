@@ -27,6 +27,7 @@ pub(crate) mod tests;
 mod update;
 mod verify;
 
+pub(crate) use self::pace::yield_now;
 pub use self::{
     host::{Host, HostFuture, WantedRow},
     pass::Pass,

@@ -15,7 +15,7 @@ const ITEM_STEPS: u64 = 1_000;
 pub(super) const BATCH_BYTES: usize = 256 << 10;
 
 /// Gives the thread to other tasks: returns `Poll::Pending` once, and asks to be polled again.
-pub(super) async fn yield_now() {
+pub(crate) async fn yield_now() {
     let mut has_yielded = false;
     poll_fn(|cx| {
         if mem::replace(&mut has_yielded, true) {

@@ -71,6 +71,7 @@ impl Pass {
             JobStage::EraseRows => erase::rows(&target()?).await?,
             JobStage::EraseWindows => erase::windows(&target()?).await?,
             JobStage::EraseCopies => erase::copies(&target()?).await?,
+            JobStage::EraseArchive => return Err(Error::internal("only the archiver runs this stage")),
             JobStage::Purge => return erase::purge(&self, &partitions).await,
             JobStage::Replay => return replay(&self, &partitions).await,
             JobStage::VerifyRows => return verify::rows::verify(&self, &partitions).await,

@@ -305,6 +305,10 @@ impl Scoring {
 /// A row that was written while the job scored it still takes the scores, if their inputs are the same.
 /// Otherwise a row that is written all the time would keep the job from ever finishing.
 impl Rebase for Scoring {
+    fn is_archived(&self) -> bool {
+        true
+    }
+
     fn rebase(&self, stale: &Amendment, latest: &Record, map: &MapView, _: Timestamp) -> Option<Amendment> {
         let is_scored = |row: &Record| row.is_scored_by(self.job, self.binding.id);
         if is_scored(latest) || map.is_pending(latest) || self.keeps_scores(map, latest) {

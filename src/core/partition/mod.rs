@@ -67,6 +67,7 @@ mod upkeep;
 mod view;
 mod write;
 
+pub(crate) use commit::unarchived::UnarchivedChange;
 pub use delivery::outbox::Backlog;
 pub(crate) use exchanges::watermark::folded_upto;
 pub(crate) use int_map::IntMap;
@@ -79,6 +80,7 @@ pub use limits::{KeyAdmission, KeyLimit, Limits};
 pub use lookup_memory::{LookupMemory, MemoryPermit};
 pub use messages::{
     amendment::{Amendment, Rebase},
+    archive::{ArchivePosition, ArchiveStep, LatestTimes},
     barrier::{Barrier, BarrierPosition},
     effect::{Difference, Effect, FillKind, ReasonsTask, ScoreTask, ScoreWaiter},
     exchange::{Announcement, Delivery, Exchange, OutboxEvent, Read, ReadId},
@@ -95,6 +97,11 @@ pub use messages::{
     },
 };
 pub(crate) use queues::journal::journalled;
+pub(crate) use replica::{
+    creation::RESTORED,
+    packed::Packer,
+    window_states::{created, entity_of},
+};
 pub use replica::{
     cuts::StateAtCut,
     entry::{Answer, Answered, Change, Changes, Entry, EvictedSession},
@@ -105,10 +112,6 @@ pub use replica::{
     sessions::SessionCopy,
     snapshot::{Part, Snapshot},
     window_states::{Definition, Definitions, WindowChange},
-};
-pub(crate) use replica::{
-    packed::Packer,
-    window_states::{created, entity_of},
 };
 pub use request::{Op, Outcome, PutMode, ReplyTo, Request, Ttl};
 pub(crate) use scores::{

@@ -37,6 +37,7 @@ fn map(key: &str) -> Map {
         enrichment: file.enrichment,
         expiry: file.expiry,
         events: false,
+        archive: None,
         had_expiry: false,
         max_memory: None,
         requires_approval: false,

@@ -17,7 +17,7 @@ use super::{
 };
 
 /// The version of the file format. Files of any other version are rejected.
-pub(super) const FORMAT: u32 = 23;
+pub(super) const FORMAT: u32 = 24;
 
 /// The content of the manifest.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -10,6 +10,7 @@
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use embergrid_types::{Epoch, JoinId, MapId, Timestamp};
+use parking_lot::RwLock;
 
 use super::Record;
 
@@ -29,6 +30,8 @@ pub(super) struct Lease {
     /// The partition time, in milliseconds, since which the lease has been valid without a break. Rows that
     /// expire before it are overdue.
     serving_since: AtomicI64,
+    /// The maps that have an archive. Their rows stay until they are archived, and so are never overdue.
+    archived: RwLock<Vec<MapId>>,
 }
 
 impl Lease {
@@ -38,6 +41,7 @@ impl Lease {
             epoch,
             until_us: AtomicU64::new(0),
             serving_since: AtomicI64::new(Timestamp::UNKNOWN.0),
+            archived: RwLock::default(),
         }
     }
 
@@ -56,7 +60,21 @@ impl Lease {
     /// example, has an expiry time, but is not removed at that time.
     #[inline]
     pub(super) fn is_overdue(&self, table: MapId, row: &Record) -> bool {
-        row.expires_before(self.serving_since()) && table < MapId::HIDDEN
+        row.expires_before(self.serving_since()) && table < MapId::HIDDEN && !self.is_archived(table)
+    }
+
+    pub(super) fn is_archived(&self, map: MapId) -> bool {
+        self.archived.read().contains(&map)
+    }
+
+    /// Returns whether the list has changed.
+    pub(super) fn set_archived(&self, maps: &[MapId]) -> bool {
+        let mut archived = self.archived.write();
+        if *archived == maps {
+            return false;
+        }
+        *archived = maps.to_vec();
+        true
     }
 
     /// Sets the end of the lease; zero ends it at once.

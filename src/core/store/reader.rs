@@ -106,7 +106,8 @@ impl Reader {
     /// hidden tables never do.
     pub fn check_not_overdue(&self, map: MapId) -> Result<(), NotServing> {
         let table = self.shared.tables.read().get(&map).cloned().ok_or(NotServing::NoMap)?;
-        if map < MapId::HIDDEN && table.has_expiry_before(self.lease.serving_since()) {
+        let may_be_overdue = map < MapId::HIDDEN && !self.lease.is_archived(map);
+        if may_be_overdue && table.has_expiry_before(self.lease.serving_since()) {
             return Err(NotServing::Overdue);
         }
         Ok(())

@@ -72,6 +72,16 @@ impl Writer {
         self.lease.set_serving_since(time);
     }
 
+    /// Sets the maps that have an archive, for the present tenure. Returns whether they have changed.
+    pub(crate) fn set_archived(&mut self, maps: &[MapId]) -> bool {
+        self.lease.set_archived(maps)
+    }
+
+    /// Whether a map has an archive, so that its rows stay beyond their expiry times.
+    pub(crate) fn is_archived(&self, map: MapId) -> bool {
+        self.lease.is_archived(map)
+    }
+
     /// Whether a row of this table should have expired before the lease began.
     #[inline]
     pub(crate) fn is_overdue(&self, table: MapId, row: &Record) -> bool {
@@ -282,10 +292,8 @@ impl Writer {
     fn change(&mut self, map: MapId, change: impl FnOnce(&Table)) {
         let table = match self.tables.get(&map) {
             Some(table) => table,
-            // A map has a hidden table for its delivery watermarks (the last events that it has received from
-            // other partitions) and the times of its expired events. A map without rolling features gets that
-            // table only with its first record.
-            None if map == map.delivery_watermarks() && self.has(map.owner()) => {
+            // Most maps never need these hidden tables, so each is created with its first record.
+            None if map.lazy_tables().contains(&map) && self.has(map.owner()) => {
                 // The table needs no index.
                 self.create(&[map], false);
                 &self.tables[&map]

@@ -70,6 +70,7 @@ pub(super) struct Inner {
     pub(super) sampling: Arc<tokio::sync::Mutex<()>>,
     /// Has a receiver for each batch that another node has forwarded, until it is answered.
     pub(super) forwarded: watch::Sender<()>,
+    pub(super) archive_stores: std::sync::OnceLock<Arc<dyn super::ArchiveStores>>,
 }
 
 impl Grid {

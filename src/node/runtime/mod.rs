@@ -8,6 +8,7 @@
 //! [`Node`] starts and stops all of this, and servers use it through a [`Grid`].
 
 mod alarm;
+mod archive;
 mod authority;
 mod background;
 mod backup;
@@ -65,6 +66,7 @@ mod upkeep;
 mod users;
 mod workers;
 
+pub use archive::ArchiveStores;
 pub use background::Pacer;
 pub use clock::Clock;
 pub use congestion::Queue;

@@ -370,6 +370,7 @@ async fn start_workers(
         open_backups: OpenBackups::default(),
         inference: InferenceQueue::new(shared.pool.threads()),
         sampling: Arc::default(),
+        archive_stores: Default::default(),
     };
     let grid = Grid { inner: Arc::new(inner) };
 

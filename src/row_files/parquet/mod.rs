@@ -19,7 +19,7 @@
 //! A field of a struct is named by its dotted path, and a [`Place`] reaches into lists and maps. A timestamp
 //! without a time zone is read as UTC, unless `map load` is given `--timezone`; a date is its midnight in
 //! UTC. Other types are rejected only if their column is needed. Both versions of the format are read, with
-//! every codec but LZO. Files are written with Snappy.
+//! every codec but LZO. Files are written with Snappy, and those of archives with Zstandard.
 
 mod codec;
 mod column;

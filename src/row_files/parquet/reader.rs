@@ -214,10 +214,8 @@ struct RowGroup {
 impl Reader {
     /// Continues at the row of this index. Earlier row groups are not read.
     pub fn seek(&mut self, row: u64) {
-        if row != self.row {
-            self.row = row;
-            self.group = None;
-        }
+        self.row = row;
+        self.group.take_if(|group| !group.rows.contains(&row));
     }
 
     /// Reads up to 512 further rows; `None` at the end. After an error, the next call tries the same rows
@@ -232,6 +230,9 @@ impl Reader {
             Some(group) => group,
             None => guarded(|| self.open_group())?,
         };
+        while group.rows.start < self.row {
+            guarded(|| group.read(self.row))?;
+        }
         let cells = guarded(|| group.read(group.rows.end))?;
 
         let mut columns: Vec<_> = self.footer.fields.iter().map(|_| Vec::new()).collect();
@@ -245,7 +246,7 @@ impl Reader {
         Ok(Some(Batch { footer: self.footer.clone(), rows, columns }))
     }
 
-    /// Opens the row group of the next row, and decodes up to that row.
+    /// Opens the row group of the next row.
     fn open_group(&self) -> std::result::Result<RowGroup, ParquetError> {
         let Footer { file, metadata, fields, ends } = &*self.footer;
         let index = ends.partition_point(|end| *end <= self.row);
@@ -265,11 +266,7 @@ impl Reader {
         }
 
         let batch_rows = (BATCH_BYTES / (bytes / rows).max(1)).clamp(1, MAX_BATCH_ROWS);
-        let mut group = RowGroup { columns, rows: ends[index] - rows..ends[index], batch_rows, budget };
-        while group.rows.start < self.row {
-            group.read(self.row)?;
-        }
-        Ok(group)
+        Ok(RowGroup { columns, rows: ends[index] - rows..ends[index], batch_rows, budget })
     }
 }
 

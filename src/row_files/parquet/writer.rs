@@ -6,7 +6,7 @@
 use std::{borrow::Cow, sync::Arc};
 
 use ::parquet::{
-    basic::{Compression, LogicalType, Repetition, TimeUnit, Type as Physical},
+    basic::{Compression, LogicalType, Repetition, TimeUnit, Type as Physical, ZstdLevel},
     column::writer::ColumnWriter,
     data_type::ByteArray,
     errors::ParquetError,
@@ -19,6 +19,9 @@ use embergrid_types::{Error, KeyRef, Result};
 
 /// A row group is encoded once its buffered values have this size.
 const ROW_GROUP_BYTES: usize = 16 << 20;
+
+/// The size of a page, and of a column's dictionary, in the file of an archive.
+const ARCHIVE_PAGE_BYTES: usize = 128 << 10;
 
 /// Writes one file. All columns are optional. It must be dropped after an error.
 pub struct Writer {
@@ -50,11 +53,27 @@ struct Values {
 impl Writer {
     /// Begins a file with columns of these names and types.
     pub fn new(columns: &[(&str, Kind)]) -> Result<Self> {
+        Writer::with_properties(
+            columns,
+            WriterProperties::builder().set_compression(Compression::SNAPPY).build(),
+        )
+    }
+
+    /// Like [`new`](Self::new), for a file that is kept for long, and read beside many others. It is compressed
+    /// with Zstandard, and has small pages, because a reader holds one page and the dictionary of each column.
+    pub fn for_archive(columns: &[(&str, Kind)]) -> Result<Self> {
+        let properties = WriterProperties::builder()
+            .set_compression(Compression::ZSTD(ZstdLevel::default()))
+            .set_data_page_size_limit(ARCHIVE_PAGE_BYTES)
+            .set_dictionary_page_size_limit(ARCHIVE_PAGE_BYTES);
+        Writer::with_properties(columns, properties.build())
+    }
+
+    fn with_properties(columns: &[(&str, Kind)], properties: WriterProperties) -> Result<Self> {
         let fields =
             columns.iter().map(|(name, kind)| field(name, *kind, Repetition::OPTIONAL).map(Arc::new));
         let fields = fields.collect::<std::result::Result<_, _>>().map_err(failed)?;
         let schema = Type::group_type_builder("schema").with_fields(fields).build().map_err(failed)?;
-        let properties = WriterProperties::builder().set_compression(Compression::SNAPPY).build();
         Ok(Writer {
             file: SerializedFileWriter::new(Vec::new(), schema.into(), properties.into()).map_err(failed)?,
             columns: columns.iter().map(|(_, kind)| Buffer::new(*kind)).collect(),
@@ -103,6 +122,15 @@ impl Writer {
     /// Takes the next bytes of the file, as far as they are encoded.
     pub fn take_encoded(&mut self) -> Vec<u8> {
         std::mem::take(self.file.inner_mut())
+    }
+
+    /// Ends the last row group, and takes all bytes so far. Only the file's metadata follows them.
+    pub fn take_all_rows(&mut self) -> Result<Vec<u8>> {
+        if self.buffered_bytes > 0 {
+            self.flush().map_err(failed)?;
+        }
+        self.file.flush().map_err(failed)?;
+        Ok(self.take_encoded())
     }
 
     /// Ends the file with this key-value metadata. Returns the bytes that have not been taken.

@@ -22,7 +22,9 @@ use embergrid_catalog::{
     Catalog, ClusterHealth, Configuration, Health, Holdup, Job, Map, NodeState, supervisor::Headroom,
 };
 use embergrid_node::runtime::Grid;
-use embergrid_telemetry::{BackupState, ClusterState, DifferingShare, RolloutState, VerificationState};
+use embergrid_telemetry::{
+    ArchiveState, BackupState, ClusterState, DifferingShare, RolloutState, VerificationState,
+};
 use embergrid_types::{CatalogVersion, NodeId, PartitionId, Result};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -305,6 +307,12 @@ fn measure(grid: &Grid) {
         }
     });
 
+    let archives = catalog.maps().filter_map(|map| {
+        let status = catalog.archive_status(map)?;
+        let is_failing = status.error.is_some() || status.warning.is_some();
+        Some(ArchiveState { map: &map.name, events: status.events, bytes: status.bytes, is_failing })
+    });
+
     grid.metrics().observe_cluster(&ClusterState {
         partitions: Health::ALL.iter().map(|of| (of.name(), health.count(*of))).collect(),
         nodes: present.map(|node| (node.id, node.name.as_str(), health.node(node.id).is_up())).collect(),
@@ -316,6 +324,7 @@ fn measure(grid: &Grid) {
         partitions_ahead_ms: clock.partitions_ahead_ms.unwrap_or(0),
         rollouts: rollouts.collect(),
         backups: backups.collect(),
+        archives: archives.collect(),
         verifications: catalog.maps().filter_map(|map| verification_state(grid, &catalog, map)).collect(),
     });
 }

@@ -14,6 +14,7 @@
 //! A call about another subject, such as [models](crate::models) or [queries](crate::query), has its handler
 //! in the module of that subject.
 
+mod archives;
 pub mod backup;
 mod changes;
 mod cluster;

@@ -52,6 +52,7 @@ fn samples() -> Vec<(&'static str, Value, &'static str)> {
         ("Rollback", json!({ "binding": BINDING, "only_candidate": true }), "definer ruler"),
         ("DraftRules", json!({ "binding": BINDING, "rules": [] }), "reader both"),
         ("SetLabel", json!({ "map": MAP, "key": "1", "label": "none", "value": "x" }), "labeller both"),
+        ("FlushArchive", json!({ "map": MAP }), "binder"),
         ("Compare", binding(), "reader both"),
         ("Backtest", binding(), "reader both"),
         ("Backtest", json!({ "binding": BINDING, "model": "unbound@1" }), ""),

@@ -276,6 +276,10 @@ pub(super) fn amend(
 /// A row that has changed since the replay read it still takes the computed values, if it is the same event.
 /// A row on which that fails keeps its gaps, so the next job reports it.
 impl Rebase for ReplayMode {
+    fn is_archived(&self) -> bool {
+        *self == ReplayMode::Recompute
+    }
+
     fn rebase(&self, stale: &Amendment, latest: &Record, map: &MapView, _: Timestamp) -> Option<Amendment> {
         if !is_same_event(map, &stale.before, latest).ok()? {
             return None;

@@ -29,6 +29,7 @@ use super::{
     charges::Charges,
     entities::UncommittedEntities,
     key_hash::MapKeyHash,
+    unarchived::add_unarchived_changes,
     uncommitted::{OnCommit, UncommittedEntries},
 };
 use crate::{
@@ -123,6 +124,8 @@ pub(crate) struct NewEntry {
     /// The longest time for which the replies wait, after the commit, until the entry's events are delivered
     /// to other partitions, in microseconds.
     pub(crate) delivery_wait_us: u64,
+    /// Whether the archive of its map does not need its changes of rows.
+    pub(crate) skips_archive: bool,
 }
 
 impl NewEntry {
@@ -284,7 +287,7 @@ impl LogWriter<'_> {
     /// have it.
     pub(crate) fn append(&mut self, entry: NewEntry, effects: &mut Vec<Effect>) {
         debug_assert_eq!(*self.phase, Phase::Serving, "only a primary that serves appends");
-        let NewEntry { answered, mut changes, replies, cost, delivery_wait_us } = entry;
+        let NewEntry { answered, mut changes, replies, cost, delivery_wait_us, skips_archive } = entry;
 
         let position = self.next_position();
         let seq = position.seq;
@@ -292,6 +295,9 @@ impl LogWriter<'_> {
         self.head.time = self.partition_time();
 
         self.refresh_latest_rows(&mut changes);
+        if !self.view.archived.is_empty() && !skips_archive {
+            add_unarchived_changes(self.view, seq, &mut changes);
+        }
         for change in &changes {
             self.note_appended(change);
         }
@@ -418,7 +424,7 @@ impl LogWriter<'_> {
         // map.
         let mut concerns_outbox = false;
         for change in &entry.changes {
-            self.maintenance.note_expiry(change, &self.state.store, entry.time);
+            self.maintenance.note_expiry(change, &self.state.store, self.view, entry.time);
             match change {
                 Change::Put { map, .. } => concerns_outbox |= map.is_outbox(),
                 Change::Catalog(_) => concerns_outbox = true,

@@ -17,4 +17,5 @@ pub(super) mod key_hash;
 mod latest;
 pub(super) mod log_writer;
 pub(super) mod positions;
+pub(super) mod unarchived;
 pub(super) mod uncommitted;

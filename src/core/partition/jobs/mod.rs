@@ -6,8 +6,10 @@
 //! `results` takes every batch, and passes it to the file for its kind: `barrier` waits for a condition,
 //! `amendment` changes rows, `swap` replaces rebuilt window states, `forget` and `erase` remove data, and
 //! `restore` stores the records of a backup, which `renumber` and `erase_saved` may have to adapt first.
+//! `archive` serves the archiver of a map, which works like a job that never ends.
 
 mod amendment;
+mod archive;
 mod barrier;
 mod erase;
 pub(super) mod erase_saved;

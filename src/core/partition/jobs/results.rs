@@ -61,6 +61,7 @@ impl WritePath<'_> {
             return effects.push(Effect::WorkReply(reply_to, Err(error)));
         }
 
+        let skips_archive = !matches!(&work, JobWork::Amend(kind, _) if kind.is_archived());
         let resolved = match work {
             // An update job is the exception: each of its rows takes the whole path of a write.
             JobWork::Update(job, keys) => return self.begin_update(reply_to, job, keys, effects),
@@ -70,6 +71,7 @@ impl WritePath<'_> {
             JobWork::ReadJournal(rebuild, positions) => self.read_journal(&map, &rebuild, &positions),
             JobWork::Swap { rebuild, states, allowance } => self.swap(&map, &rebuild, &states, allowance),
             JobWork::Activate => self.activate(&map),
+            JobWork::Archive(step) => self.archive(&map, step),
             JobWork::Erase(eraser, step) => self.erase(&map, &eraser, step),
             JobWork::RestoreRows(table, rows) => self.restore_rows(&map, table, rows),
             JobWork::RestoreWindowStates(id, states) => self.restore_window_states(&map, id, states),
@@ -92,6 +94,7 @@ impl WritePath<'_> {
             changes,
             replies: SmallVec::from([reply]),
             delivery_wait_us: DELIVERY_WAIT_US,
+            skips_archive,
             ..NewEntry::default()
         };
         self.log.append(entry, effects);

@@ -44,6 +44,12 @@ pub trait Rebase: Debug + Send + Sync {
         true
     }
 
+    /// Whether the map's archive needs its amendments. It does not need values that its readers compute
+    /// themselves, such as those of a feature that was added later.
+    fn is_archived(&self) -> bool {
+        false
+    }
+
     /// Whether its amendments change anything that a reader can see. If not, subscribers get no events.
     fn changes_values(&self) -> bool {
         true

@@ -18,6 +18,7 @@ use embergrid_types::{JobId, Key, MapId, Timestamp};
 
 use super::{
     amendment::{Amendment, Rebase},
+    archive::ArchiveStep,
     barrier::Barrier,
     rebuild::{JournalPosition, Rebuild, RebuiltState},
 };
@@ -67,6 +68,8 @@ pub enum JobWork {
     },
     /// Makes the added rolling features ready for new rows.
     Activate,
+    /// A step of the map's archiver. It is taken at the memory limit too.
+    Archive(ArchiveStep),
     /// A step of an erasure. It is taken at the memory limit too.
     Erase(Arc<Eraser>, EraseStep),
     /// Restores records of a backup into a table: rows, or the watermarks of deliveries or sources. They keep

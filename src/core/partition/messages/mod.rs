@@ -9,6 +9,7 @@
 //! - to and from entry processors: `invocation`.
 
 pub(super) mod amendment;
+pub(super) mod archive;
 pub(super) mod barrier;
 pub(super) mod effect;
 pub(super) mod exchange;

@@ -8,7 +8,10 @@ use embergrid_api::report::slow_writes::WriteStage;
 use embergrid_types::Error;
 use serde::{Deserialize, Serialize};
 
-use super::{barrier::BarrierPosition, effect::Effect, rebuild::JournalReading, source_batch::BatchReply};
+use super::{
+    archive::ArchivePosition, barrier::BarrierPosition, effect::Effect, rebuild::JournalReading,
+    source_batch::BatchReply,
+};
 use crate::partition::{replica::entry::Answer, request::ReplyTo, timeline::Timeline};
 
 /// The reply to the batch of a source or a job. It is sent when the batch and all earlier entries are
@@ -25,6 +28,8 @@ pub enum WorkReply {
     /// The reply to the barrier `Horizons`: the latest event times among the rows that have expired in the
     /// partition.
     Horizons(embergrid_definitions::rolling::Horizons),
+    /// The reply to an archiver that asks how far the partition is.
+    Archive(ArchivePosition),
     /// The reply to a job's changes of rows. All are stored, except for those that are counted here.
     Amended {
         /// The number of rows whose key is locked by a write. The job may try these again.

@@ -42,6 +42,11 @@ impl Primary<'_> {
         self.primary.head.charges.cut_over(&view, self.env, self.state);
         self.primary.operations.ingestion.cut_over(&view);
 
+        // The expiry queue leaves out the rows of archived maps (rule 119).
+        if self.state.store.set_archived(&view.archived) {
+            self.primary.maintenance.expiry = ExpiryQueue::of(&self.state.store);
+        }
+
         // The log may have this version already, for example from a previous primary.
         if view.version == self.primary.head.catalog {
             return;
@@ -87,6 +92,7 @@ impl Primary<'_> {
         let mut entry = NewEntry::of(Change::Catalog(Arc::new(cutover)));
         entry.changes.extend(definitions);
         entry.changes.extend(closed_positions);
+        entry.changes.extend(self.log().drop_unarchived_changes(view));
         self.log().append(entry, effects);
     }
 

@@ -92,8 +92,8 @@ impl ExpiryQueue {
         let mut queue = ExpiryQueue::default();
 
         // Hidden tables are left out. The window states of entities in them have expiry times too, but a
-        // sweep of their own drops them.
-        for map in store.tables().filter(|id| *id < MapId::HIDDEN) {
+        // sweep of their own drops them. The rows of an archived map are expired by its archiver.
+        for map in store.tables().filter(|id| *id < MapId::HIDDEN && !store.is_archived(*id)) {
             for shard in 0..SHARDS {
                 let horizon = store.earliest_expiry(map, shard);
                 if horizon.is_some() {

@@ -27,6 +27,7 @@ use crate::{
         replica::{entry::Change, state::ReplicaState},
         replication::env::ReplicaEnv,
         scores::requests::ScoreSet,
+        view::View,
     },
     store::{Record, Writer},
 };
@@ -117,7 +118,7 @@ impl Maintenance {
     }
 
     /// Updates the expiry queue for a committed change, which has been applied to `store`.
-    pub(crate) fn note_expiry(&mut self, change: &Change, store: &Writer, now: Timestamp) {
+    pub(crate) fn note_expiry(&mut self, change: &Change, store: &Writer, view: &View, now: Timestamp) {
         if let Change::Catalog(cutover) = change
             && !cutover.dropped.is_empty()
         {
@@ -126,6 +127,7 @@ impl Maintenance {
 
         if let Some((map, _, Some(new))) = change.row()
             && let Some(expires_at) = new.expires_at()
+            && !view.archived.contains(&map)
         {
             self.expiry.push(map, Due { at: expires_at, hash: store.hash(new.key()) }, store, now);
         }

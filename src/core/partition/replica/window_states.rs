@@ -216,7 +216,7 @@ impl WindowStates {
             store.change_maps(&[], &[map.window_states(), map.outbox()]);
         }
         for map in dropped {
-            store.change_maps(&[], &[map.delivery_watermarks()]);
+            store.change_maps(&[], &map.lazy_tables());
         }
     }
 

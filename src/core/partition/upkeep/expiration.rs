@@ -64,7 +64,7 @@ impl Expiration<'_> {
 
     /// Expires a committed row that the queue has found due.
     fn expire(&mut self, map: MapId, due: Due, row: &Record, now: Timestamp, effects: &mut Vec<Effect>) {
-        let WritePath { log, table, .. } = &mut self.path;
+        let WritePath { log, table, view } = &mut self.path;
 
         // Since it was queued, the row may have been removed, or written with another expiry time.
         let Some(latest) = log.latest(map, due.hash, row.key()) else { return };
@@ -74,8 +74,10 @@ impl Expiration<'_> {
         }
 
         // A write that holds the lock of the key has computed its result from this row, so the row has to
-        // stay for now.
-        if table.locks.is_free(MapKeyHash::of(map, due.hash)) || Mutant::ExpiresBusyRows.is_on() {
+        // stay for now. It also stays while a new primary lacks the map's definition, which may have an
+        // archive.
+        let is_free = table.locks.is_free(MapKeyHash::of(map, due.hash)) || Mutant::ExpiresBusyRows.is_on();
+        if is_free && view.maps.contains_key(&map) {
             self.path.append_expiry(map, latest, effects);
         } else {
             let retry_at = Timestamp(now.0.saturating_add(LOCKED_RETRY_MS));

@@ -13,6 +13,7 @@
 //!
 //! Numbered rules are those of `src/docs/internals/protocol.md`.
 
+mod archive;
 pub(super) mod candidate;
 mod dependencies;
 pub(super) mod drift;
@@ -69,6 +70,8 @@ pub struct View {
     pub layouts: BTreeMap<MapId, Arc<Layout>>,
     /// The `max_idle` of the maps that have one, listed for the same reason.
     pub max_idle_ms: BTreeMap<MapId, u64>,
+    /// The maps that have an archive.
+    pub archived: Vec<MapId>,
     /// The maps whose rows may be evicted.
     pub caches: Vec<MapId>,
     /// The pools of the maps with a `max_memory`. They belong to the node, and later versions of the view
@@ -359,6 +362,7 @@ impl View {
             layouts,
             max_idle_ms,
             memory_pools,
+            archived: catalog.maps().filter(|map| map.archive.is_some()).map(|map| map.id).collect(),
             caches: catalog.maps().filter(|map| map.when_full == WhenFull::Evict).map(|map| map.id).collect(),
             has_latest_maps: catalog.maps().any(|map| map.latest_of.is_some()),
             splits: catalog

@@ -16,7 +16,7 @@
 //!
 //! Numbered rules are those of `src/docs/internals/protocol.md`.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, slice};
 
 use embergrid_base::row::{Kind, MAX_COLUMNS, RowRef, Schema, enrichment::MAX_AHEAD_MS};
 use embergrid_definitions::{
@@ -62,17 +62,17 @@ impl WritePath<'_> {
             return self.log.append(NewEntry::of(flagged), effects);
         }
 
-        let raised = self.raise_horizons(map, &old);
+        let raised = self.raise_horizons(map, slice::from_ref(&old));
         let mut entry = NewEntry::of(Change::Expire { map, old });
         entry.changes.extend(raised);
         self.log.append(entry, effects);
     }
 
-    /// The changes that raise the horizons to the times of an expired row.
-    fn raise_horizons(&self, map: MapId, expired: &Record) -> Vec<Change> {
+    /// The changes that raise the horizons to the times of the rows that the next entry expires.
+    pub(crate) fn raise_horizons(&self, map: MapId, expired: &[Record]) -> Vec<Change> {
         let Some(view) = self.view.maps.get(&map) else { return Vec::new() };
         let Some(schema) = view.map.schema() else { return Vec::new() };
-        let Ok(row) = RowRef::trusted(schema, expired.value()) else { return Vec::new() };
+        let rows = || expired.iter().filter_map(|record| RowRef::trusted(schema, record.value()).ok());
 
         // A horizon never falls, so a timestamp far in the future must not raise it beyond the latest time
         // that an event can have now.
@@ -84,7 +84,7 @@ impl WritePath<'_> {
             if column.kind != Kind::Timestamp || column.is_generated() {
                 continue;
             }
-            let Some(time_ms) = row.i64(index) else { continue };
+            let Some(time_ms) = rows().filter_map(|row| row.i64(index)).max() else { continue };
 
             // Zero would mean that nothing has expired, so times before 1970 are rounded up too.
             let seconds: Seconds = time_ms.min(latest_ms).max(1).unsigned_abs().div_ceil(1_000);
@@ -151,9 +151,12 @@ impl WritePath<'_> {
 /// The horizon of a map or a section: no row that has expired here had a later event for it. `None` if no
 /// such row has expired.
 pub(crate) fn newest_expired(log: &LogWriter<'_>, view: &MapView, id: MapId) -> Option<Timestamp> {
-    let schema = view.map.schema()?;
-    let column = time_column(view, id)?;
-    read_watermark(log, view.map.id, column_id(schema, column))
+    column_horizon(log, view, time_column(view, id)?)
+}
+
+/// The latest time in a timestamp column among the rows that have expired here.
+pub(crate) fn column_horizon(log: &LogWriter<'_>, view: &MapView, column: usize) -> Option<Timestamp> {
+    read_watermark(log, view.map.id, column_id(view.map.schema()?, column))
 }
 
 /// Removes those of the `features` at `time` that would be too low: they were added to the map later, and

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use embergrid_catalog::{Command, Job, JobChange, JobPart};
 use embergrid_core::{
+    archive::{ArchiveReader, Selection},
     binding::{Compiled, Scores},
     job::{EventPage, EventQuery, Host, HostFuture, Pass, WantedRow},
     partition::{Barrier, JobWork, MapView, WorkReply},
@@ -82,6 +83,14 @@ impl Host for NodeHost {
 
     fn read_rows<'a>(&'a self, keys: &'a [WantedRow]) -> HostFuture<'a, Vec<Option<Record>>> {
         remote::read_rows(&self.grid, keys).boxed()
+    }
+
+    fn read_archive<'a>(
+        &'a self,
+        map: &'a Arc<MapView>,
+        selection: Selection,
+    ) -> HostFuture<'a, ArchiveReader> {
+        self.grid.read_archive(map, selection).boxed()
     }
 
     fn has_live_requests(&self) -> bool {

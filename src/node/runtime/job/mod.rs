@@ -20,7 +20,7 @@ use embergrid_core::{
     store::Reader,
 };
 use embergrid_types::{Error, JobId, MapId, PartitionId, Result};
-pub(super) use remote::{JobCall, answer};
+pub(super) use remote::{JobCall, answer, ask};
 pub(super) use schedule::start_scheduled;
 
 use super::{Grid, shared::Shared};
@@ -65,7 +65,7 @@ fn unknown_map() -> Error {
 impl Shared {
     /// Returns a reader of a partition for the current tenure: the period in which this node remains its
     /// primary.
-    fn tenure(&self, partition: PartitionId) -> Result<Reader> {
+    pub(super) fn tenure(&self, partition: PartitionId) -> Result<Reader> {
         self.read(partition, |reader| Ok::<_, Error>(reader.clone()))
     }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use embergrid_base::row::{Editor, RowRef};
 use embergrid_core::{
+    archive::{PageQuery, Release},
     job::{EventPage, EventQuery, WantedRow},
     partition::{Barrier, JobWork, WorkReply},
     store::{Record, TableReader},
@@ -39,7 +40,11 @@ pub(in crate::runtime) trait JobCall:
 }
 
 /// Asks whichever node leads the partition.
-pub(super) async fn ask<C: JobCall>(grid: &Grid, partition: PartitionId, call: C) -> Result<C::Answer> {
+pub(in crate::runtime) async fn ask<C: JobCall>(
+    grid: &Grid,
+    partition: PartitionId,
+    call: C,
+) -> Result<C::Answer> {
     match grid.primary_of(partition).ok_or_else(|| Primaries::elsewhere(partition, None))? {
         node if node == grid.me() => call.run(grid, partition).await,
         node => grid.call_node(node, &Addressed(partition, call), CALL_TIMEOUT).await,
@@ -66,6 +71,8 @@ pub(in crate::runtime) fn answer(grid: &Grid, net: &Net) {
     serve::<EventQuery>(grid, net);
     serve::<(MapId, Barrier)>(grid, net);
     serve::<ReadRows>(grid, net);
+    serve::<PageQuery>(grid, net);
+    serve::<Release>(grid, net);
 }
 
 fn serve<C: JobCall>(grid: &Grid, net: &Net) {

@@ -57,7 +57,7 @@ use crate::{
 
 const METADATA: &str = "metadata.json";
 /// The format version of all these files.
-const FORMAT: u32 = 23;
+const FORMAT: u32 = 24;
 const PIECE_BYTES: usize = 1 << 20;
 
 /// The content of `metadata.json`.

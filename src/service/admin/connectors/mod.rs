@@ -53,6 +53,9 @@ pub trait ConnectorHost: Debug + Send + Sync {
     /// once, when it has opened the audit log, so that no backup goes unrecorded.
     fn start_backups(&self, grid: Grid, audit: BackupAudit);
 
+    /// Lets this node read archives, and runs the archivers that the catalog places on it from now on.
+    fn start_archives(&self, grid: Grid);
+
     /// The tasks that run or have run on this node, of the connectors that still exist.
     fn tasks(&self) -> BTreeMap<ConnectorId, TaskReport>;
 }
@@ -73,6 +76,8 @@ pub enum Probe {
     Sink(String),
     /// Checks that the backup schedule of this name can read its key and write its directory.
     Backup(String),
+    /// Checks that the map of this name can write its archive.
+    Archive(String),
     /// Frees what the system keeps for this deleted source.
     CleanUp(Arc<Source>),
 }

@@ -124,6 +124,15 @@ impl Service {
             }
         }
 
+        for map in after.maps() {
+            let Some(archive) = &map.archive else { continue };
+            let earlier = before.map_by_id(map.id).and_then(|map| map.archive.as_ref());
+            let has_moved = earlier.is_none_or(|earlier| earlier.since != archive.since);
+            if has_moved || is_changed(&archive.settings.connection) {
+                connectors.push((after.archive_node(map), Probe::Archive(map.name.clone())));
+            }
+        }
+
         // Connections come first, so that an error names the resource that has to be corrected.
         self.run_probes(host, Some(set), after, connections).await?;
         let mut previews = self.run_probes(host, Some(set), after, connectors).await?;
@@ -241,6 +250,7 @@ impl fmt::Display for Probe {
             Probe::Source { name, .. } => write!(f, "source `{name}`"),
             Probe::Sink(name) => write!(f, "sink `{name}`"),
             Probe::Backup(name) => write!(f, "backup `{name}`"),
+            Probe::Archive(name) => write!(f, "the archive of the map `{name}`"),
             Probe::CleanUp(source) => write!(f, "source `{}`", source.connector.name),
         }
     }

@@ -106,7 +106,8 @@ impl WritePath<'_> {
             }
         } else {
             let cost = Some(Cost::of(&op.request));
-            self.log.append(NewEntry { answered, changes, replies, cost, delivery_wait_us }, effects);
+            let entry = NewEntry { answered, changes, replies, cost, delivery_wait_us, skips_archive: false };
+            self.log.append(entry, effects);
         }
     }
 }

@@ -1,0 +1,302 @@
+//! Turns the pages of one round into the images that the archive gains.
+//!
+//! Usually a new event is an image in `events`, and a change is one in `changes`. The exception is a *repeat*:
+//! an event that the archive has already. A client may send one again after its row has left memory, where it
+//! then looks new. And all rows in memory look new when their watermark starts over, as after a restore. The
+//! archive keeps the original, with the features and scores that it was served. It takes from the repeat only
+//! what a put over the stored event would have changed: its labels.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    sync::Arc,
+};
+
+use embergrid_base::row::{Editor, LABELS_ADMITTED, RowRef};
+use embergrid_types::{Generation, Key, PartitionId, Result, RowVersion};
+
+use super::{
+    ArchiveReader, Day, Image, Manifest, Page, Selection, Store, Table, Watermark, image::TimeColumns,
+    partition::Item,
+};
+use crate::{
+    partition::MapView,
+    store::{Parts, Record},
+};
+
+/// The pages of one round, from the partitions that have answered.
+pub(super) type Pages = BTreeMap<PartitionId, Page>;
+
+/// Rows in memory that repeat an archived event, by their partitions.
+pub(super) type Repeats = BTreeMap<PartitionId, Vec<Record>>;
+
+/// Tells when the archive has everything that was committed before some moment.
+pub(super) struct Flush {
+    /// The partitions that are not archived that far yet. Each has the end of its log in the first page that
+    /// was asked for after that moment, once there is one.
+    open: BTreeMap<PartitionId, Option<(Generation, RowVersion)>>,
+}
+
+impl Flush {
+    pub(super) fn new(partition_count: u16) -> Self {
+        Flush { open: (0..partition_count).map(|id| (PartitionId(id), None)).collect() }
+    }
+
+    /// Notes that these pages are archived.
+    pub(super) fn advance(&mut self, pages: &Pages) {
+        self.open.retain(|partition, end| {
+            let Some(Page { position, upto, .. }) = pages.get(partition) else { return true };
+            let version = match *end {
+                Some((generation, version)) if generation == position.generation => version,
+                _ => position.version,
+            };
+            *end = Some((position.generation, version));
+            *upto < version
+        });
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        self.open.is_empty()
+    }
+}
+
+/// What one round adds to the archive.
+#[derive(Default)]
+pub(super) struct Additions {
+    /// The sorted images of each run.
+    pub(super) runs: BTreeMap<(Table, Day), Vec<Image>>,
+    /// The rows in memory that repeat an event which had expired.
+    pub(super) repeats: Repeats,
+}
+
+/// Raises the watermarks of the next manifest to the ends of the pages.
+pub(super) fn raise_watermarks(next: &mut Manifest, pages: &Pages) {
+    let archived_until = next.files.iter().filter_map(|file| file.latest.event).max();
+
+    for (partition, Page { position, upto, .. }) in pages {
+        let restarted_at = match next.watermarks.get(partition) {
+            Some(watermark) if watermark.generation == position.generation => watermark.restarted_at,
+            Some(_) => archived_until,
+            None => {
+                // If the partition has expired events that are newer than any in the archive, it has done so
+                // while it had no archive.
+                if position.expired.event > archived_until {
+                    next.horizon.raise(position.expired);
+                }
+                archived_until
+            }
+        };
+        let watermark = Watermark { generation: position.generation, version: *upto, restarted_at };
+        next.watermarks.insert(*partition, watermark);
+    }
+}
+
+/// The images for the pages of the commit `next`, which has its watermarks but not its files yet.
+pub(super) async fn additions(
+    store: &Arc<dyn Store>,
+    view: &Arc<MapView>,
+    next: &Manifest,
+    pages: &Pages,
+) -> Result<Additions> {
+    let originals = find_originals(store, view, next, pages).await?;
+    let mut builder = Builder { view, columns: TimeColumns::of(view)?, additions: Additions::default() };
+
+    for (partition, page) in pages {
+        // The sort is stable, so the items of each key stay in the order of the log.
+        let mut items: Vec<&Item> = page.items.iter().collect();
+        items.sort_by(|one, other| one.key().cmp(other.key()));
+
+        for of_key in items.chunk_by(|one, other| one.key() == other.key()) {
+            let original = match of_key[0] {
+                Item::Event(row) if !originals.is_empty() => {
+                    originals.get(&(builder.columns.day(row)?, row.key().to_vec()))
+                }
+                _ => None,
+            };
+
+            let repeat = builder.add_key(of_key, original, Image::first_sequence(next.number))?;
+
+            // After a restore, most repeats are the very rows that were archived, and stay in memory.
+            if let Some(row) = repeat
+                && Some(builder.columns.event_time(&row)?) <= page.position.expired.event
+                && original.is_none_or(|original| original.row_version() != row.row_version())
+            {
+                builder.additions.repeats.entry(*partition).or_default().push(row);
+            }
+        }
+    }
+
+    let mut additions = builder.additions;
+    for images in additions.runs.values_mut() {
+        images.sort_unstable_by(Image::compare);
+    }
+    Ok(additions)
+}
+
+/// Looks up the new events that may be repeats. Returns the archived ones, by their days and packed keys.
+///
+/// An event is no repeat if it is newer than all that have expired in its partition, because its original
+/// would still be in memory. So events that arrive in order cost no lookup.
+async fn find_originals(
+    store: &Arc<dyn Store>,
+    view: &Arc<MapView>,
+    manifest: &Manifest,
+    pages: &Pages,
+) -> Result<HashMap<(Day, Vec<u8>), Record>> {
+    let columns = TimeColumns::of(view)?;
+    let mut keys = Vec::new();
+    let mut days = BTreeSet::new();
+    for (partition, page) in pages {
+        let restarted_at = manifest.watermarks.get(partition).and_then(|watermark| watermark.restarted_at);
+        let latest_repeat = page.position.expired.event.max(restarted_at);
+
+        for item in &page.items {
+            let Item::Event(row) = item else { continue };
+            let time = columns.event_time(row)?;
+            if Some(time) <= latest_repeat {
+                keys.push(Key::from_packed(row.key())?);
+                days.insert(Day::of(time));
+            }
+        }
+    }
+
+    let mut originals = HashMap::new();
+    if keys.is_empty() {
+        return Ok(originals);
+    }
+
+    let selection = Selection { since: None, keys: Some(keys) };
+    let mut reader = ArchiveReader::new(store.clone(), view.clone(), Arc::new(manifest.clone()), selection);
+    reader.retain_days(|day| days.contains(day));
+    while let Some(rows) = reader.next().await? {
+        for row in rows {
+            originals.insert((columns.day(&row.record)?, row.record.key().to_vec()), row.record);
+        }
+    }
+    Ok(originals)
+}
+
+/// Collects the images of a round.
+struct Builder<'a> {
+    view: &'a MapView,
+    columns: TimeColumns<'a>,
+    additions: Additions,
+}
+
+impl Builder<'_> {
+    /// Adds the images for the items of one key. `original` is the archived event that the first item repeats.
+    /// Returns the key's row in memory after the items, if that is a repeat.
+    fn add_key(
+        &mut self,
+        items: &[&Item],
+        original: Option<&Record>,
+        mut sequence: u64,
+    ) -> Result<Option<Record>> {
+        let mut archived = original.cloned();
+        let mut repeat = None;
+
+        for item in items {
+            let (before, after) = match (item, archived.take()) {
+                (Item::Event(row), Some(original))
+                    if self.columns.day(&original)? == self.columns.day(row)? =>
+                {
+                    repeat = Some(row.clone());
+                    let labelled = self.with_labels(&original, row)?;
+                    (Some(original), Some(labelled))
+                }
+                (Item::Event(row), _) => {
+                    repeat = None;
+                    (None, Some(row.clone()))
+                }
+                (Item::Change { old, new }, Some(original)) if repeat.is_some() => {
+                    repeat.clone_from(new);
+                    let changed =
+                        new.as_ref().map(|new| self.with_change(&original, old, new)).transpose()?;
+                    (Some(original), changed)
+                }
+                (Item::Change { old, new }, _) => (Some(old.clone()), new.clone()),
+            };
+
+            self.add_images(before, after.clone(), &mut sequence)?;
+            archived = after;
+        }
+        Ok(repeat)
+    }
+
+    /// Adds the images that take a row of the archive from one state to the next.
+    fn add_images(
+        &mut self,
+        before: Option<Record>,
+        after: Option<Record>,
+        sequence: &mut u64,
+    ) -> Result<()> {
+        let table = if before.is_some() { Table::Changes } else { Table::Events };
+        let mut removed = before;
+
+        if let (Some(before), Some(after)) = (&removed, &after) {
+            // A retry of a put writes the row again as it is.
+            if differing_columns(self.columns.row(before)?, self.columns.row(after)?).next().is_none() {
+                return Ok(());
+            }
+
+            // Days are read apart. So if a correction moves the event to another day, it is also removed from
+            // its old one.
+            if self.columns.day(before)? == self.columns.day(after)? {
+                removed = None;
+            }
+        }
+
+        for (record, is_removed) in [(removed, true), (after, false)] {
+            let Some(record) = record else { continue };
+            let run = self.additions.runs.entry((table, self.columns.day(&record)?)).or_default();
+            run.push(Image { record, sequence: *sequence, is_removed });
+            *sequence += 1;
+        }
+        Ok(())
+    }
+
+    /// An archived event with the labels that its repeat states.
+    fn with_labels(&self, original: &Record, repeat: &Record) -> Result<Record> {
+        let stored = self.columns.row(original)?;
+        let written = self.columns.row(repeat)?;
+
+        let mut taken = Vec::new();
+        for label in self.view.enricher.iter().flat_map(|enricher| enricher.labels.iter()) {
+            match label.dated {
+                // A `bool` label that has ever been true has its own times, which the repeat cannot know.
+                Some(dated) if stored.is_null(dated.time) && !written.is_null(dated.time) => {
+                    taken.extend(dated.columns());
+                    taken.extend(stored.schema().column(LABELS_ADMITTED).filter(|at| stored.is_null(*at)));
+                }
+                Some(_) if !stored.is_null(label.column) => {}
+                _ if !written.is_null(label.column) => taken.push(label.column),
+                _ => {}
+            }
+        }
+        with_columns(original, written, taken)
+    }
+
+    /// An archived event with the change that its repeat has had. A score that it was served stays.
+    fn with_change(&self, original: &Record, old: &Record, new: &Record) -> Result<Record> {
+        let stored = self.columns.row(original)?;
+        let new = self.columns.row(new)?;
+        let is_served =
+            |column: &usize| stored.schema().columns()[*column].is_score && !stored.is_null(*column);
+        let changed = differing_columns(self.columns.row(old)?, new).filter(|column| !is_served(column));
+        with_columns(original, new, changed)
+    }
+}
+
+fn differing_columns(one: RowRef<'_>, other: RowRef<'_>) -> impl Iterator<Item = usize> {
+    (0..one.schema().columns().len()).filter(move |column| one.differs(&other, *column))
+}
+
+/// A record with some columns of another row.
+fn with_columns(
+    record: &Record,
+    from: RowRef<'_>,
+    columns: impl IntoIterator<Item = usize>,
+) -> Result<Record> {
+    let mut editor = Editor::new(from.schema(), record.value())?;
+    editor.copy(from, columns)?;
+    Ok(Record::new(&Parts { value: &editor.finish()?, ..record.parts() }))
+}
