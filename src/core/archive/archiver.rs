@@ -257,8 +257,11 @@ impl Archiver {
         }
         let request = if self.request.is_some() { state.request } else { ArchiveRequest::default() };
 
-        let latest = load(&*self.store, &step.catalog, &step.view).await?;
-        let mut next = self.successor(step, &latest, request.continues)?;
+        let mut latest = load(&*self.store, &step.catalog, &step.view).await?;
+        if request.continues || self.cluster.now().mono_us >= self.sweep_due_us {
+            latest = self.sweep(step, &latest, request.continues).await?;
+        }
+        let mut next = self.successor(step, &latest)?;
         next.give_up(|file| request.discards.contains(&file.path));
 
         // A partition that is down does not hold up the others.
@@ -266,6 +269,8 @@ impl Archiver {
         round::raise_watermarks(&mut next, &pages);
         let additions = round::additions(&self.store, &step.view, &next, &pages).await?;
 
+        // From here to the end of the commit, a failure may leave files behind.
+        let sweep_due_us = std::mem::take(&mut self.sweep_due_us);
         let output = self.output(step, &next);
         let mut written = Vec::new();
         for ((table, day), images) in additions.runs {
@@ -284,21 +289,21 @@ impl Archiver {
             next.give_up(|file| old_days.contains(&file.day));
         }
 
-        // An idle map needs no commit for its watermarks. A sweep needs one, which takes the number for which
-        // earlier attempts have written their files.
+        // The logs of the partitions also grow by the writes to other maps, which need no commit.
         let has_items = pages.values().any(|page| !page.items.is_empty());
-        let is_sweep_due = self.cluster.now().mono_us >= self.sweep_due_us;
-        let is_changed = has_items || next.owner != latest.owner || next.files != latest.files;
         let has_restarted = next.watermarks.iter().any(|(partition, watermark)| {
             latest.watermarks.get(partition).is_none_or(|old| old.generation != watermark.generation)
         });
-        if is_changed || has_restarted || is_sweep_due {
+        if has_items || has_restarted || next.files != latest.files {
             self.commit(&latest, next, &written).await?;
         } else {
             self.adopt(latest);
         }
+        self.sweep_due_us = sweep_due_us;
 
         self.has_backlog = pages.values().any(|page| !page.is_complete());
+        self.release(step, &pages, additions.repeats).await?;
+
         if let Some((_, flush)) = &mut self.request {
             flush.advance(&pages);
         }
@@ -308,11 +313,6 @@ impl Archiver {
             }
             erasure.flush.advance(&pages);
         }
-
-        self.release(step, &pages, additions.repeats).await?;
-        if is_sweep_due {
-            self.sweep().await?;
-        }
         failure.map_or(Ok(()), Err)
     }
 
@@ -321,10 +321,6 @@ impl Archiver {
         // A conflict means that the map has changed, or another archiver has committed. The next round starts
         // from there, and no reader needs to know.
         let is_outdated = outcome.as_ref().is_err_and(|error| error.class == Class::Conflict);
-        if outcome.is_err() {
-            self.sweep_due_us = 0;
-        }
-
         let is_failure = outcome.is_err() && !is_outdated;
         if let Some((number, _)) = self.request.take_if(|(_, flush)| is_failure || flush.is_done()) {
             self.report.answered = number;
@@ -339,25 +335,15 @@ impl Archiver {
         self.least_row_bytes = self.cluster.row_bytes();
     }
 
-    /// The manifest that follows `latest`, as yet with the same files. With `continues`, it makes this cluster
-    /// the owner.
-    fn successor(&self, step: &Step, latest: &Manifest, continues: bool) -> Result<Manifest> {
-        let schema = step.view.map.schema().map(|schema| schema.id()).unwrap_or_default();
-        let mut next = Manifest { number: latest.number + 1, schema, ..latest.clone() };
-
-        let owner = step.catalog.archive_owner(&step.view.map)?;
-        if continues && latest.owner != owner {
-            // The watermarks are positions in the logs of the previous owner.
-            next.owner = owner;
-            next.watermarks.clear();
-            return Ok(next);
-        }
-
+    /// The manifest that follows `latest`, as yet with the same files.
+    fn successor(&self, step: &Step, latest: &Manifest) -> Result<Manifest> {
         check_owner(latest, &step.catalog, &step.view)?;
+
+        let schema = step.view.map.schema().map(|schema| schema.id()).unwrap_or_default();
         if schema < latest.schema {
             return Err(Error::unavailable("this node does not know the map's latest definition yet"));
         }
-        Ok(next)
+        Ok(Manifest { number: latest.number + 1, schema, ..latest.clone() })
     }
 
     fn output<'a>(&'a self, step: &'a Step, next: &Manifest) -> Output<'a> {
@@ -404,7 +390,12 @@ impl Archiver {
 
     /// Makes `next` the state of the archive, and deletes the files that it no longer has: those of `latest`,
     /// and those that were `written` for it.
-    async fn commit(&mut self, latest: &Manifest, next: Manifest, written: &[DataFile]) -> Result<()> {
+    async fn commit(
+        &mut self,
+        latest: &Manifest,
+        next: Manifest,
+        written: &[DataFile],
+    ) -> Result<Arc<Manifest>> {
         let next = Arc::new(next);
         self.store.create_manifest(next.clone()).await?;
         if self.store.latest_manifest().await?.as_ref() != Some(&next) {
@@ -418,7 +409,7 @@ impl Archiver {
                 self.store.remove(&file.path).await?;
             }
         }
-        Ok(())
+        Ok(next)
     }
 
     fn adopt(&mut self, manifest: Arc<Manifest>) {
@@ -453,19 +444,27 @@ impl Archiver {
         self.cluster.release(releases).await
     }
 
-    /// Deletes the files that the committed manifest does not list, and that no later one can add.
-    async fn sweep(&mut self) -> Result<()> {
-        let Some(manifest) = &self.manifest else { return Ok(()) };
-        let listed: BTreeSet<&str> = manifest.files.iter().map(|file| file.path.as_str()).collect();
+    /// Commits the files of `latest` again, which takes the number for which failed steps have written theirs,
+    /// and deletes those. With `continues`, that commit makes this cluster the owner. Returns its manifest.
+    async fn sweep(&mut self, step: &Step, latest: &Manifest, continues: bool) -> Result<Arc<Manifest>> {
+        let owner = step.catalog.archive_owner(&step.view.map)?;
+        let next = if continues && latest.owner != owner {
+            self.successor(step, &latest.taken_over(owner))?
+        } else {
+            self.successor(step, latest)?
+        };
+        let manifest = self.commit(latest, next, &[]).await?;
 
+        let listed: BTreeSet<&str> = manifest.files.iter().map(|file| file.path.as_str()).collect();
         for path in self.store.list().await? {
             let is_decided = DataFile::commit_of(&path).is_some_and(|commit| commit <= manifest.number);
             if is_decided && !listed.contains(path.as_str()) {
                 self.store.remove(&path).await?;
             }
         }
+
         self.sweep_due_us = self.cluster.now().mono_us + SWEEP_EVERY_US;
-        Ok(())
+        Ok(manifest)
     }
 
     /// Takes the urgent compactions, and then one step of an erasure or one other compaction. Returns whether
@@ -490,7 +489,7 @@ impl Archiver {
 
     async fn compact(&mut self, step: &Step, Compaction { files, .. }: &Compaction) -> Result<()> {
         let latest = load(&*self.store, &step.catalog, &step.view).await?;
-        let next = self.successor(step, &latest, false)?;
+        let next = self.successor(step, &latest)?;
 
         // Another archiver has been at work, so the choice is outdated.
         if !files.iter().all(|file| latest.has(&file.path)) {
@@ -512,14 +511,14 @@ impl Archiver {
     ) -> Result<()> {
         next.files.retain(|file| !old.contains(file));
         next.files.extend_from_slice(new);
-        self.commit(latest, next, new).await
+        self.commit(latest, next, new).await.map(drop)
     }
 
     /// Erases the entities of a job from one more file, or ends the job's stage. Returns `false` while it has
     /// to wait for a round.
     async fn erase_next(&mut self, step: &Step, job: &Job) -> Result<bool> {
         let latest = load(&*self.store, &step.catalog, &step.view).await?;
-        let next = self.successor(step, &latest, false)?;
+        let next = self.successor(step, &latest)?;
         let Some(erasure) = self.erasure.as_ref().filter(|erasure| erasure.flush.is_done()) else {
             return Ok(false);
         };

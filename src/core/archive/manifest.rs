@@ -19,6 +19,8 @@ pub struct Manifest {
     pub origin: MapIdentity,
     /// The only map that may write it now.
     pub owner: ArchiveOwner,
+    /// The latest event time that the archive had when its owner took it over. `None` for its first owner.
+    pub inherited: Option<Timestamp>,
     /// The newest schema that the owner has written with. An archiver that knows only an older one must not
     /// rewrite files, because it would leave out the newer columns.
     pub schema: SchemaId,
@@ -128,6 +130,7 @@ impl Manifest {
             number: 0,
             origin,
             owner,
+            inherited: None,
             schema: SchemaId::default(),
             newest: None,
             horizon: LatestTimes::default(),
@@ -136,9 +139,25 @@ impl Manifest {
         }
     }
 
+    /// The same files under another owner, for which the watermarks and the schema ids mean nothing.
+    pub(super) fn taken_over(&self, owner: ArchiveOwner) -> Self {
+        Manifest {
+            owner,
+            inherited: self.latest_event(),
+            schema: SchemaId::default(),
+            watermarks: BTreeMap::new(),
+            ..self.clone()
+        }
+    }
+
     /// Whether it lists the file of this path.
     pub(super) fn has(&self, path: &str) -> bool {
         self.files.iter().any(|file| file.path == path)
+    }
+
+    /// The latest event time in its files.
+    pub(super) fn latest_event(&self) -> Option<Timestamp> {
+        self.files.iter().filter_map(|file| file.latest.event).max()
     }
 
     /// The files of each day.
@@ -197,7 +216,7 @@ impl Manifest {
             files: self.files.len() as u64,
             bytes: self.files.iter().map(|file| file.stored.bytes).sum(),
             oldest: self.files.iter().map(|file| file.oldest).min(),
-            newest: self.files.iter().filter_map(|file| file.latest.event).max(),
+            newest: self.latest_event(),
         }
     }
 }

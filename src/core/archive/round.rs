@@ -70,19 +70,17 @@ pub(super) struct Additions {
 
 /// Raises the watermarks of the next manifest to the ends of the pages.
 pub(super) fn raise_watermarks(next: &mut Manifest, pages: &Pages) {
-    let archived_until = next.files.iter().filter_map(|file| file.latest.event).max();
-
     for (partition, Page { position, upto, .. }) in pages {
         let restarted_at = match next.watermarks.get(partition) {
             Some(watermark) if watermark.generation == position.generation => watermark.restarted_at,
-            Some(_) => archived_until,
+            Some(_) => next.latest_event(),
             None => {
-                // If the partition has expired events that are newer than any in the archive, it has done so
-                // while it had no archive.
-                if position.expired.event > archived_until {
+                // If the partition has expired events that are newer than any that it has found in the
+                // archive, it has done so while it had none.
+                if position.expired.event > next.inherited {
                     next.horizon.raise(position.expired);
                 }
-                archived_until
+                next.inherited
             }
         };
         let watermark = Watermark { generation: position.generation, version: *upto, restarted_at };
