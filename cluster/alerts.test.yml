@@ -507,6 +507,22 @@ tests:
               summary: a is missing TCP connections to other nodes
               description: Replication falls back to QUIC, which uses more CPU. Open the peer port for both TCP and UDP.
 
+  - name: the store of an archive is down for two minutes, and later for long
+    interval: 1m
+    input_series:
+      - { series: 'embergrid_archive_failing{job="grid", instance="a", map="payments"}', values: 0x5 1x1 0x10 1x20 }
+    alert_rule_test:
+      - { eval_time: 12m, alertname: EmbergridArchiveFailing, exp_alerts: [] }
+      - eval_time: 30m
+        alertname: EmbergridArchiveFailing
+        exp_alerts:
+          - exp_labels: { job: grid, map: payments, severity: critical }
+            exp_annotations:
+              summary: the archive of the map payments is failing
+              description: >-
+                Nothing is lost, but rows may stay in memory until the nodes are full and reject writes. Run `embergrid map archive payments`
+                to see the error.
+
   - name: an hourly backup fails from its second run on, and a paused one is not missed
     interval: 1m
     input_series:
