@@ -206,8 +206,9 @@ impl RecordPass {
         if let Some(map) = self.catalog.map_by_id(block.table) {
             self.totals.rows += block.rows.len() as u64;
             // A latest map has the newest event of each entity. One of its rows may stay after its expiry
-            // time, so it is not counted as expired.
-            if map.latest_of.is_none() {
+            // time, so it is not counted as expired. Nor is a row of an archived map, which stays until it is
+            // archived.
+            if map.latest_of.is_none() && map.archive.is_none() {
                 let has_expired = |row: &&Record| row.expires_at().is_some_and(|at| at <= self.now);
                 self.totals.expired += block.rows.iter().filter(has_expired).count() as u64;
             }

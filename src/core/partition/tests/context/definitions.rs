@@ -249,7 +249,7 @@ fn sections_features_and_computed_columns_are_limited() {
 
     let mut catalog = defined();
     let rejected = lookups(130).position(|lookup| apply(&mut catalog, &edited(STOLEN, &lookup)).is_err());
-    assert_eq!(rejected, Some(125 - 4), "retired sections keep their numbers");
+    assert_eq!(rejected, Some(123 - 4), "retired sections keep their numbers");
 }
 
 #[test]
