@@ -392,8 +392,8 @@ mutants! {
     SeedsTwice,
     /// Rule 67: a replay orders a label among the rows of its time, by its key.
     ReplaySortsLabelsByKey,
-    /// Rule 67: a replay leaves out the entities that do not fit into its first pass.
-    ReplayEndsAfterOnePass,
+    /// Rule 67: a replay that has spilled its events leaves out those that are still in memory.
+    ReplayLosesLastRun,
     /// Rule 67: a replay goes by event time, so a row counts the events and labels that became known after
     /// it.
     ReplaysByEventTime,

@@ -10,7 +10,7 @@ use embergrid_catalog::JobPart;
 use embergrid_types::{Backoff, CatalogVersion, Error, Key, MapId, Now, PartitionId, Result, SchemaId};
 use serde::{Deserialize, Serialize};
 
-use super::{EventPage, EventQuery};
+use super::{EventPage, EventQuery, Scratch};
 use crate::{
     archive::{ArchiveReader, Selection},
     binding::{Compiled, Scores},
@@ -55,6 +55,9 @@ pub trait Host: Send + Sync {
     ) -> HostFuture<'a, ArchiveReader> {
         Box::pin(async { Err(Error::internal("this host has no archives")) })
     }
+
+    /// Returns a new temporary file, for the events that exceed the job's memory budget.
+    fn scratch(&self) -> Box<dyn Scratch>;
 
     /// Whether clients have lately sent requests whose latency matters.
     fn has_live_requests(&self) -> bool {

@@ -36,5 +36,6 @@ pub use self::{
         retrieval::{
             Retrieval, RetrievalPage, RetrievalQuery, RetrievalRequest, RetrievalScan, RetrievedBatch,
         },
+        spill::Scratch,
     },
 };

@@ -118,6 +118,10 @@ impl Host for Recorder {
         Box::pin(ready(Ok(vec![None; keys.len()])))
     }
 
+    fn scratch(&self) -> Box<dyn Scratch> {
+        Box::new(Vec::new())
+    }
+
     fn rows_per_batch(&self, _: &Compiled) -> Result<usize> {
         Ok(usize::MAX)
     }

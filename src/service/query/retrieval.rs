@@ -1,6 +1,6 @@
 //! Runs a point-in-time [`Retrieval`] at the node that was asked.
 //!
-//! Each pass of it is a distributed scan whose pages are events. So it continues through a failover, and
+//! It is a distributed scan whose pages are events. So it continues through a failover, and
 //! operators list and cancel it like any query. The events are folded here, as background work.
 
 use std::sync::Arc;
@@ -43,7 +43,7 @@ use crate::{
 
 /// The name of the call in the audit log.
 const CALL: &str = "Grid/RetrieveFeatures";
-/// The most memory for the reads and events of one pass, in bytes.
+/// The most memory for the reads and events of a retrieval, in bytes.
 const MAX_BUDGET: usize = 512 << 20;
 /// The memory of a pair of the request, apart from the text of its entity.
 const PAIR_BYTES: usize = 48;
@@ -87,8 +87,8 @@ impl Service {
         let now = self.grid.cluster_time().known()?;
         // Leave half of the memory for queries to the others.
         let budget = MAX_BUDGET.min(self.grid.budget().ceiling(MemoryOwner::Queries) / 2);
-        let reserve = Box::new(move |bytes: usize| memory.grow_to(base_bytes + bytes));
-        let retrieval = Retrieval::new(&map, request, now, budget, reserve)?;
+        let sort_memory = self.grid.budget().reservation(MemoryOwner::Queries, caller.tenant());
+        let retrieval = Retrieval::new(&map, request, now, budget, self.grid.scratch(Some(sort_memory)))?;
 
         let first = Reply {
             columns: retrieval.columns().iter().map(Into::into).collect(),
@@ -105,49 +105,39 @@ impl Service {
         let owner = caller.clone();
         let batches = task::spawn(self.limits, caller.clone(), |client| async move {
             let grid = service.grid.clone();
-            let passes = run_passes(service, owner, retrieval, client.pages.clone()).boxed();
-            client.while_wanted(async { grid.run_in_background(passes).await? }).await
+            let _request_memory = memory;
+            let work = retrieve(service, owner, retrieval, client.pages.clone()).boxed();
+            client.while_wanted(async { grid.run_in_background(work).await? }).await
         });
         Ok(stream::until(iter([Ok(first)]).chain(batches), caller.clone().ended()))
     }
 }
 
-/// Scans the map once for each range of entities that fits into memory, and sends the features of their
-/// pairs.
-async fn run_passes(
+/// Scans the map, and sends the features of the pairs.
+async fn retrieve(
     service: Service,
     caller: Caller,
     mut retrieval: Retrieval,
     replies: mpsc::Sender<Reply>,
 ) -> Result<()> {
-    loop {
-        let query = retrieval.add_reads().await?;
-        let map = query.map;
-        let compiled = CompiledScan::<EventScanner>::compile(service.node(), map, query)?;
-        let mut scan = DistributedScan::new(&service, &caller, compiled)?;
-        while retrieval.has_reads()
-            && let Some(page) = scan.next(u64::MAX).await?
-        {
-            retrieval.add_page(page).await?;
-        }
-
-        if retrieval.has_reads() {
-            // The horizons are read after the rows, so that they cover those that have expired meanwhile.
-            let mut horizons = Horizons::default();
-            let grid = &service.grid;
-            gather(grid, &ReadHorizons(map), grid.partitions(), |_, part| horizons.merge(&part)).await?;
-
-            let send = |RetrievedBatch { pairs, values, incomplete, delayed }| {
-                let reply = Reply { pairs, values: values.into(), incomplete, delayed, ..Reply::default() };
-                task::unless_stalled(replies.send(reply))
-            };
-            scan.running().unless_cancelled(retrieval.fold(&horizons, send)).await?;
-        }
-
-        if !retrieval.begin_next_pass() {
-            return Ok(());
-        }
+    let query = retrieval.add_reads().await?;
+    let map = query.map;
+    let compiled = CompiledScan::<EventScanner>::compile(service.node(), map, query)?;
+    let mut scan = DistributedScan::new(&service, &caller, compiled)?;
+    while let Some(page) = scan.next(u64::MAX).await? {
+        retrieval.add_page(page).await?;
     }
+
+    // The horizons are read after the rows, so that they cover those that have expired meanwhile.
+    let mut horizons = Horizons::default();
+    let grid = &service.grid;
+    gather(grid, &ReadHorizons(map), grid.partitions(), |_, part| horizons.merge(&part)).await?;
+
+    let send = |RetrievedBatch { pairs, values, incomplete, delayed }| {
+        let reply = Reply { pairs, values: values.into(), incomplete, delayed, ..Reply::default() };
+        task::unless_stalled(replies.send(reply))
+    };
+    scan.running().unless_cancelled(retrieval.fold(&horizons, send)).await
 }
 
 /// Registers the handlers by which other nodes read events and horizons.

@@ -17,11 +17,10 @@ use embergrid_base::mutant::Mutant;
 use embergrid_catalog::{JobPart, RebuildScope};
 use embergrid_types::{PartitionId, Result};
 
-use super::{barrier, check_unexpired};
+use super::{Journalled, barrier, check_unexpired};
 use crate::{
     job::{
         Pass,
-        pass::Target,
         replay::{
             events::{Wanted, pull},
             streams::Streams,
@@ -34,11 +33,11 @@ use crate::{
 /// of the rows in each partition.
 pub(super) async fn collect(
     pass: &Pass,
-    targets: &[Target<'_>],
+    targets: &[Journalled<'_>],
     scope: &RebuildScope,
     streams: &mut Streams,
 ) -> Result<Vec<JobPart>> {
-    let targets = targets.iter().map(|target| target.partition).collect();
+    let targets = targets.iter().map(|journalled| journalled.target.partition).collect();
     let wanted = &Wanted::Sent { scope: scope.clone(), targets, level: pass.map()?.map.level() };
 
     let mut parts = Vec::new();

@@ -11,9 +11,8 @@
 //! 3. [`swap`] folds each stream, adds the journalled events that it lacks, and has the primary swap the
 //!    result in.
 //!
-//! If the streams exceed the memory budget, these steps are repeated for one range of entities after the
-//! other. A backfill uses the same steps for the *series* (the parts of a window state) of features that were
-//! added, and a verification uses the first two.
+//! A backfill uses the same steps for the *series* (the parts of a window state) of features that were added,
+//! and a verification uses the first two.
 //!
 //! Numbered rules are those of `src/docs/internals/protocol.md`.
 
@@ -21,9 +20,8 @@ mod context;
 mod rolling;
 pub(super) mod swap;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
-use embergrid_base::topology::partition_of;
 use embergrid_catalog::{JobPart, JobStage, JobTask};
 use embergrid_types::{Class, Error, Key, PartitionId, Result};
 
@@ -31,7 +29,7 @@ use super::{
     Pass,
     pace::TimeSlice,
     pass::Target,
-    replay::streams::{ALL_HASHES, Order, Stream, StreamId, Streams},
+    replay::streams::{Order, SortedStreams, StreamId, Streams},
 };
 use crate::partition::{Barrier, BarrierPosition, JobWork, Rebuild, WorkReply};
 
@@ -77,39 +75,29 @@ pub(super) async fn replace_states(
     rebuild: Rebuild,
     mut report: impl FnMut(JobPart),
 ) -> Result<()> {
-    let mut targets: Vec<_> = pass.await_writes(open).await?.into_iter().map(|(target, _)| target).collect();
-    let mut streams = Streams::new(ALL_HASHES, pass.budget, Order::EventTime);
+    let streams = Streams::new(pass.host.scratch(), pass.budget, Order::EventTime);
+    let Some(Collected { journals, parts, mut streams }) = collect(pass, open, &rebuild, streams).await?
+    else {
+        return Ok(());
+    };
+
+    // The rejected rows may be in a partition of another node, so the failure is reported for one of this
+    // pass.
+    if let Some(failed) = parts.iter().find_map(|part| failure_for_rejections(pass, part)) {
+        report(JobPart { partition: open[0], ..failed });
+        return Ok(());
+    }
+
     let mut outcome = Ok(());
-
-    // Each iteration takes one range of entities that fits the memory budget, with new journals.
-    while !targets.is_empty() {
-        let Some(CollectedRange { journals, parts, streams: mut by_partition }) =
-            collect_range(pass, &targets, &rebuild, &mut streams).await?
-        else {
-            return Ok(());
-        };
-
-        // The rejected rows may be in a partition of another node, so the failure is reported for one of this
-        // pass.
-        if let Some(failed) = parts.iter().find_map(|part| failure_for_rejections(pass, part)) {
-            report(JobPart { partition: open[0], ..failed });
-            return Ok(());
-        }
-
-        // A target stays in the list only if it has succeeded and another range follows.
-        let has_next_range = streams.begin_next_range();
-        for (target, journal) in std::mem::take(&mut targets).into_iter().zip(journals) {
-            let partition = target.partition;
-            let own_streams = by_partition.remove(&partition).unwrap_or_default();
-            match swap::fold_and_swap(&target, &journal, own_streams).await {
-                Ok(()) if has_next_range => targets.push(target),
-                Ok(()) => {
-                    for part in parts.iter().filter(|part| part.partition == partition) {
-                        report(part.clone());
-                    }
+    for Journalled { target, journal, .. } in journals {
+        match swap::fold_and_swap(&target, &journal, &mut streams).await {
+            Ok(()) => {
+                for part in parts.iter().filter(|part| part.partition == target.partition) {
+                    report(part.clone());
                 }
-                Err(error) => outcome = Err(error),
             }
+            Err(error) if Pass::starts_over(&error) => outcome = Err(error),
+            Err(error) => return Err(error),
         }
     }
 
@@ -119,55 +107,60 @@ pub(super) async fn replace_states(
     outcome
 }
 
-/// The events of one range of entities, and the journals of the events that have followed.
-pub(super) struct CollectedRange {
-    /// The handle of each target's journal. The primary keeps a journal only as long as its handle lives.
-    pub(super) journals: Vec<Arc<Rebuild>>,
-    /// The counts of the rows in each partition that was read.
-    pub(super) parts: Vec<JobPart>,
-    /// The streams, by the partition that holds their window states.
-    pub(super) streams: BTreeMap<PartitionId, BTreeMap<StreamId, Stream>>,
+/// A partition whose primary records the new events of its window states.
+pub(super) struct Journalled<'a> {
+    pub(super) target: Target<'a>,
+    /// The handle of its journal. The primary keeps a journal only as long as its handle lives.
+    pub(super) journal: Arc<Rebuild>,
+    /// The position at which the journal was opened.
+    opened: BarrierPosition,
 }
 
-/// Opens new journals, and then reads the events of as many entities as fit into `streams`. Returns `None` if
-/// there is nothing to rebuild.
-pub(super) async fn collect_range(
-    pass: &Pass,
-    targets: &[Target<'_>],
+/// The events of the rows, and the journals of the events that have followed.
+pub(super) struct Collected<'a> {
+    /// In the order of their partitions, as the streams are.
+    pub(super) journals: Vec<Journalled<'a>>,
+    /// The counts of the rows in each partition that was read.
+    pub(super) parts: Vec<JobPart>,
+    pub(super) streams: SortedStreams,
+}
+
+/// Opens journals in the partitions, and then reads the events for their window states into `streams`.
+/// Returns `None` if there is nothing to rebuild.
+pub(super) async fn collect<'a>(
+    pass: &'a Pass,
+    partitions: &[PartitionId],
     rebuild: &Rebuild,
-    streams: &mut Streams,
-) -> Result<Option<CollectedRange>> {
+    streams: Streams,
+) -> Result<Option<Collected<'a>>> {
+    let mut streams = streams.by_partition(pass.partition_count);
+
     // The journals come first, so that every event that the rows do not show yet is journalled.
     let mut journals = Vec::new();
-    let mut opened = Vec::new();
-    for target in targets {
+    for (target, _) in pass.await_writes(partitions).await? {
         let journal = Arc::new(rebuild.clone());
         let reply = target.submit(JobWork::OpenJournal(journal.clone())).await?;
-        // A backfill without added series gets another reply.
-        let WorkReply::Reached(reached) = reply else { return Ok(None) };
+        // A backfill gets another reply from a partition that has no added series.
+        let WorkReply::Reached(opened) = reply else { continue };
         if !rebuild.is_backfill {
-            keep_live_states(target, rebuild, streams).await?;
+            keep_live_states(&target, rebuild, &mut streams).await?;
         }
-        journals.push(journal);
-        opened.push(reached);
+        journals.push(Journalled { target, journal, opened });
     }
+    if journals.is_empty() {
+        return Ok(None);
+    }
+    journals.sort_by_key(|journalled| journalled.target.partition);
 
-    // The map's own entity is rebuilt one partition at a time, so it has a single target.
-    let is_own_entity = rebuild.scope.ids == [pass.job.map];
-    let parts = if is_own_entity {
-        vec![rolling::collect(&targets[0], opened[0], &rebuild.scope, streams).await?]
+    let mut parts = Vec::new();
+    if rebuild.scope.ids == [pass.job.map] {
+        for Journalled { target, opened, .. } in &journals {
+            parts.push(rolling::collect(target, *opened, &rebuild.scope, &mut streams).await?);
+        }
     } else {
-        context::collect(pass, targets, &rebuild.scope, streams).await?
-    };
-
-    let mut by_partition = BTreeMap::<_, BTreeMap<_, _>>::new();
-    for (id, stream) in streams.drain() {
-        let StreamId(_, entity) = &id;
-        let partition =
-            if is_own_entity { targets[0].partition } else { partition_of(entity, pass.partition_count) };
-        by_partition.entry(partition).or_default().insert(id, stream);
+        parts = context::collect(pass, &journals, &rebuild.scope, &mut streams).await?;
     }
-    Ok(Some(CollectedRange { journals, parts, streams: by_partition }))
+    Ok(Some(Collected { journals, parts, streams: streams.finish().await? }))
 }
 
 /// Opens a stream for each live window state in the scope. If no row has an event for the entity, its stream
@@ -183,6 +176,7 @@ async fn keep_live_states(target: &Target<'_>, rebuild: &Rebuild, streams: &mut 
                 streams.keep(&StreamId(id, Key::from_packed(state.key())?));
             }
             slice.spend(0).await;
+            streams.make_room().await?;
         }
     }
     Ok(())

@@ -23,7 +23,7 @@ use crate::{
         pass::Target,
         replay::{
             events::{StreamEvent, event_time, rolling_arrival},
-            streams::{StreamId, Streams},
+            streams::Streams,
         },
     },
     partition::{BarrierPosition, created, entity_of},
@@ -51,37 +51,34 @@ pub(super) async fn collect(
     let now = pass.time().await?;
     // For the column of each feature, the number of rows on which its `where` has failed.
     let mut failures = BTreeMap::new();
-    let mut add_event = |record: &Record, steps: &StepBudget| -> Result<()> {
+    let mut add_event = |streams: &mut Streams, record: &Record, steps: &StepBudget| -> Result<()> {
         let key = Key::from_packed(record.key())?;
         let row = RowRef::trusted(&plan.schema, record.value())?;
         let entity = entity_of(&key)?;
         if !scope.contains(map, entity.packed()) {
             return Ok(());
         }
-        streams.keep(&StreamId(map, entity.clone()));
 
         let time = event_time(plan, row, now)?;
         let is_outlier = outliers.get(entity.packed()).is_some_and(|since| *since <= time.0);
         let failed = &mut |column: usize| *failures.entry(column).or_insert(0) += 1;
         let packed = target.map.event_of(record, steps, time, is_outlier, failed)?;
         let arrival = rolling_arrival(plan, record)?;
-        streams.add_event(&StreamEvent::of_rolling(map, key, arrival, packed)?);
+        streams.keep_event(&StreamEvent::of_rolling(map, key, arrival, packed)?);
         Ok(())
     };
 
     let mut slice = TimeSlice::default();
     for row in &rows {
         let steps = StepBudget::for_row();
-        part.count(row.key(), add_event(row, &steps));
+        part.count(row.key(), add_event(streams, row, &steps));
         slice.spend(steps.spent()).await;
+        streams.make_room().await?;
     }
 
-    // If the events exceed the memory budget, this function is called once for each range of entities, and
-    // evaluates all rows each time. So only the last range reports the failures.
-    let is_last_range = streams.hashes().contains(&u64::MAX);
     for (column, count) in failures {
         let feature = &plan.schema.columns()[column].name;
-        if is_last_range && pass.job.added_columns().contains(feature) {
+        if pass.job.added_columns().contains(feature) {
             pass.host.count_window_errors(feature, count);
         }
     }

@@ -13,10 +13,7 @@
 //!
 //! A `Mutant` is a deliberate fault that only the simulator can switch on.
 
-use std::{
-    collections::{BTreeMap, HashMap},
-    sync::Arc,
-};
+use std::{collections::HashMap, sync::Arc};
 
 use embergrid_base::mutant::Mutant;
 use embergrid_definitions::rolling::{Event, Layout, RowId, WindowState};
@@ -26,7 +23,7 @@ use crate::{
     job::{
         pace::{BATCH_BYTES, TimeSlice},
         pass::Target,
-        replay::streams::{Stream, StreamId},
+        replay::streams::{SortedStreams, Stream, StreamId},
     },
     partition::{JobWork, Rebuild, RebuiltState, WorkReply, journalled},
     store::Record,
@@ -45,29 +42,35 @@ struct Folded<'a> {
     pulled: Option<Stream>,
 }
 
-/// Folds each stream into a window state, and swaps that for the live one. `rebuild` is the handle of the
-/// target's journal.
+/// Folds each stream of the target's partition into a window state, and swaps that for the live one.
+/// `rebuild` is the handle of the target's journal.
 pub(super) async fn fold_and_swap(
     target: &Target<'_>,
     rebuild: &Arc<Rebuild>,
-    streams: BTreeMap<StreamId, Stream>,
+    streams: &mut SortedStreams,
 ) -> Result<()> {
     let mut batch = Vec::new();
     let mut bytes = 0;
+    let mut stream_bytes = 0;
     let mut slice = TimeSlice::default();
-    for (StreamId(id, entity), mut stream) in streams {
+    while let Some((StreamId(id, entity), mut stream)) = streams.next_in(target.partition).await? {
         let Some((_, plan)) = target.map.plans().find(|(plan_id, _)| *plan_id == id) else { continue };
         let state = fold_stream(&plan.layout, &entity, &mut stream, &mut slice).await;
         bytes += state.size();
+        stream_bytes += stream.size();
         batch.push(Folded {
             rebuilt: RebuiltState { id, state, offset: 0 },
             layout: &plan.layout,
             pulled: Some(stream),
         });
 
-        if batch.len() >= target.pass.batch_rows() || bytes >= BATCH_BYTES {
+        if batch.len() >= target.pass.batch_rows()
+            || bytes >= BATCH_BYTES
+            || stream_bytes >= target.pass.budget
+        {
             swap(target, rebuild, std::mem::take(&mut batch)).await?;
             bytes = 0;
+            stream_bytes = 0;
         }
     }
     swap(target, rebuild, batch).await

@@ -187,7 +187,7 @@ pub struct EventQuery {
     /// The map.
     pub map: MapId,
     wanted: Wanted,
-    /// The range of the hashes of the window states that the job has memory for.
+    /// The hashes of the window states in the job's sample.
     hashes: RangeInclusive<u64>,
     /// Cluster time at the job, which decides whether a row is in the future.
     now: Timestamp,
@@ -234,8 +234,6 @@ pub(in crate::job) async fn pull(
     loop {
         yield_now().await;
 
-        // The streams narrow their range of hashes when they exceed the memory budget, so each page asks for
-        // the present range.
         let query = EventQuery { map, wanted: wanted.clone(), hashes: streams.hashes(), now, after };
         let page = pass.retry(|| pass.host.pull_events(partition, query.clone())).await?;
 
@@ -245,12 +243,10 @@ pub(in crate::job) async fn pull(
                 Wanted::Ready(_) => streams.add_event(event),
                 Wanted::Windows { .. } => streams.add_outside_event(event),
                 // A rebuild needs every window state that has an event.
-                Wanted::Sent { .. } => {
-                    streams.keep(&event.stream);
-                    streams.add_event(event);
-                }
+                Wanted::Sent { .. } => streams.keep_event(event),
             }
         }
+        streams.make_room().await?;
         survey.merge(page.survey);
         part.tally += page.tally;
         if part.rejection.is_none() {

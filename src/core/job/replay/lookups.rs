@@ -38,7 +38,7 @@ pub(super) async fn pull_looked_up(
     // The rows of another map are read once, however many lookups name it.
     let mut by_map: BTreeMap<MapId, Vec<&NamedWindows>> = BTreeMap::new();
     for (_, WindowsLookup { windows, .. }) in view.windows_lookups() {
-        if streams.has(|id| id == windows.id) {
+        if streams.first_read(|id| id == windows.id).is_some() {
             by_map.entry(windows.id.owner()).or_default().push(windows);
         }
     }

@@ -7,7 +7,7 @@
 //! became known, and lets each row read them at its place in that order.
 //!
 //! - [`events`] derives the events from stored rows, also from those on other nodes.
-//! - [`streams`] groups and orders them, within a memory budget.
+//! - [`streams`] groups and orders them, within a memory budget. [`spill`] and [`filter`] serve that.
 //! - [`lookups`] adds the events of other maps, whose windows the rows look up.
 //! - [`survey`] and [`unscored`] find the times for which the rows of such a map determine its windows.
 //! - [`windows`] folds them, and computes the values of the rows.
@@ -18,9 +18,11 @@
 
 mod completion;
 pub(super) mod events;
+mod filter;
 pub(super) mod lookups;
 pub(crate) mod results;
 pub(super) mod retrieval;
+pub(super) mod spill;
 pub(super) mod streams;
 mod survey;
 mod unscored;
@@ -46,7 +48,7 @@ const SCORES_STALL_US: u64 = 15_000_000;
 /// others.
 pub(super) async fn replay(pass: &Pass, open: &[PartitionId]) -> Result<()> {
     let mode = if pass.job.recomputes() { ReplayMode::Recompute } else { ReplayMode::Fill };
-    let mut replay = WindowReplay::new(pass.map()?.clone(), mode, pass.budget)?;
+    let mut replay = WindowReplay::new(pass.map()?.clone(), mode)?;
     let (targets, others) = read_partitions(pass, open, &mut replay).await?;
     let replayed = replay.compute(pass, &others).await?;
 

@@ -9,24 +9,36 @@
 //! admitted. For the map's own entity it is the version of its row's first write. A replay that folds the
 //! items in the order of their arrival repeats what the live window state went through, late events included.
 //!
-//! The streams of all entities may not fit into memory, and their size is not known in advance. So
-//! [`Streams`] holds only those whose hashes are in a range, and halves that range whenever they exceed the
-//! budget. The caller then reads the rows again for the remaining hashes, in another *pass*.
+//! The streams of all entities may not fit into memory, and their size is not known in advance. So whenever
+//! they exceed the budget, [`Streams`] [spills](super::spill) them to a temporary file. At the end,
+//! [`SortedStreams`] puts each together again. A single stream is never split, so it may exceed the budget.
 //!
 //! A `Mutant` is a deliberate fault that only the simulator can switch on.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
+    mem,
     ops::{Range, RangeInclusive},
 };
 
-use embergrid_base::mutant::Mutant;
+use embergrid_base::{mutant::Mutant, topology::partition_of};
 use embergrid_definitions::rolling::Event;
-use embergrid_types::{Key, MapId, Timestamp};
+use embergrid_types::{Key, MapId, PartitionId, Result, Timestamp};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::events::StreamEvent;
+use super::{
+    events::StreamEvent,
+    filter::StreamFilter,
+    spill::{Merge, Runs, Scratch, damaged},
+};
+use crate::job::pace::TimeSlice;
+
+/// The streams are spilled early if their memory is refused, but not below this many bytes: the runs would be
+/// too many to merge.
+const MIN_RUN_BYTES: usize = 1 << 20;
+/// The most memory for the filter of the spilled streams, in bytes.
+const MAX_FILTER_BYTES: usize = 8 << 20;
 
 /// The hashes of all streams.
 pub(in crate::job) const ALL_HASHES: RangeInclusive<u64> = 0..=u64::MAX;
@@ -39,10 +51,23 @@ pub(super) const USUAL_DELAY_MS: i64 = 60_000;
 pub(in crate::job) struct StreamId(pub(in crate::job) MapId, pub(in crate::job) Key);
 
 impl StreamId {
-    /// A hash that is the same on every node, so that other nodes can select the events of a range.
+    /// A hash that is the same on every node, so that other nodes can select the events of a sample.
     pub(super) fn stable_hash(&self) -> u64 {
         let StreamId(map, entity) = self;
         xxh3_64_with_seed(entity.packed(), map.0.into())
+    }
+
+    /// The bytes by which streams are sorted: the partition of the window state, and then the id.
+    fn sort_key(&self, partition_count: u16) -> Vec<u8> {
+        let StreamId(map, entity) = self;
+        let partition = partition_of(entity, partition_count);
+        [&partition.0.to_be_bytes()[..], &map.0.to_be_bytes(), entity.packed()].concat()
+    }
+
+    fn from_sort_key(mut key: &[u8]) -> Result<Self> {
+        let _partition: [u8; 2] = take(&mut key)?;
+        let map = MapId(u32::from_be_bytes(take(&mut key)?));
+        Ok(StreamId(map, Key::from_packed(key)?))
     }
 }
 
@@ -80,19 +105,27 @@ impl Order {
     }
 }
 
-/// The streams whose hashes are in a range. The range shrinks whenever they exceed the budget.
+/// Collects streams. Its user calls [`make_room`](Self::make_room) after every few additions.
 #[derive(Debug)]
 pub(in crate::job) struct Streams {
+    /// The items since the last spill.
     by_id: HashMap<StreamId, Stream>,
-    /// The hashes of the current pass.
-    hashes: RangeInclusive<u64>,
-    /// The hash at which the last pass ends.
-    last_hash: u64,
-    /// The memory that the streams take now.
+    /// The memory that they take.
     bytes: usize,
     /// The limit for `bytes`.
     budget: usize,
     order: Order,
+    /// The sample: streams with other hashes are ignored.
+    hashes: RangeInclusive<u64>,
+    /// The streams come out by the partitions of their window states, in a cluster with this many.
+    partition_count: u16,
+    /// The earliest event time among the reads of each map or section.
+    first_reads: BTreeMap<MapId, Timestamp>,
+    /// The latest [last read](Stream::last_read) of all streams that have a read.
+    last_read: i64,
+    runs: Runs,
+    /// The spilled streams that have a read. `None` until the first spill.
+    spilled: Option<StreamFilter>,
 }
 
 /// The reads and events of one window state.
@@ -103,8 +136,8 @@ pub(in crate::job) struct Stream {
     arena: Vec<u8>,
     order: Order,
     /// The [major position](Order::major) of the last read. No row would see a later event, so those are not
-    /// kept. It is `i64::MAX` if the stream keeps all events.
-    last_read: i64,
+    /// kept. `None` if the stream has no read in memory.
+    last_read: Option<i64>,
 }
 
 /// A read or an event in a stream.
@@ -132,141 +165,319 @@ pub(in crate::job) enum Role {
 }
 
 impl Streams {
-    /// Begins a pass over the streams with these hashes.
-    pub(in crate::job) fn new(hashes: RangeInclusive<u64>, budget: usize, order: Order) -> Self {
-        Streams { by_id: HashMap::new(), last_hash: *hashes.end(), hashes, bytes: 0, budget, order }
+    /// Begins to collect streams, of which about `budget` bytes are in memory at a time.
+    pub(in crate::job) fn new(scratch: Box<dyn Scratch>, budget: usize, order: Order) -> Self {
+        Streams {
+            by_id: HashMap::new(),
+            bytes: 0,
+            budget,
+            order,
+            hashes: ALL_HASHES,
+            partition_count: 1,
+            first_reads: BTreeMap::new(),
+            last_read: i64::MIN,
+            runs: Runs::new(scratch),
+            spilled: None,
+        }
     }
 
-    pub(in crate::job) fn hashes(&self) -> RangeInclusive<u64> {
+    /// Takes only the streams with these hashes.
+    pub(in crate::job) fn of_sample(self, hashes: RangeInclusive<u64>) -> Self {
+        Streams { hashes, ..self }
+    }
+
+    /// Lets the streams whose window states are in the same partition come out together.
+    pub(in crate::job) fn by_partition(self, partition_count: u16) -> Self {
+        Streams { partition_count, ..self }
+    }
+
+    /// The hashes of the sample.
+    pub(super) fn hashes(&self) -> RangeInclusive<u64> {
         self.hashes.clone()
     }
 
-    /// The memory that the streams take, in bytes.
-    pub(super) fn bytes(&self) -> usize {
-        self.bytes
+    /// The earliest event time among the reads of the maps and sections that satisfy a condition. `None` if
+    /// they have no read.
+    pub(super) fn first_read(&self, condition: impl Fn(MapId) -> bool) -> Option<Timestamp> {
+        self.first_reads.iter().filter(|(id, _)| condition(**id)).map(|(_, time)| *time).min()
     }
 
-    /// Changes the budget, and leaves the streams that exceed it to later passes.
-    pub(super) fn set_budget(&mut self, budget: usize) {
-        self.budget = budget;
-        self.shrink();
-    }
-
-    /// The ids of the open streams, in no order.
-    pub(super) fn ids(&self) -> impl Iterator<Item = &StreamId> {
-        self.by_id.keys()
-    }
-
-    /// Whether the map or section of any stream satisfies a condition.
-    pub(super) fn has(&self, condition: impl Fn(MapId) -> bool) -> bool {
-        self.by_id.keys().any(|id| condition(id.0))
-    }
-
-    /// Adds the read of the row with this index and key. All reads must be added before the first event,
-    /// because they determine which events are kept.
-    pub(super) fn add_read(&mut self, id: &StreamId, position: Position, key: &[u8], row: u32) {
-        if let Some(stream) = self.open(id, self.order.major(position)) {
-            self.bytes += stream.push(position, 0, Role::Read(row), key, &[]);
-            self.shrink();
+    /// A filter of at most `max_bytes` that has all streams with a read.
+    pub(super) fn filter(&self, max_bytes: usize) -> StreamFilter {
+        let mut filter = match &self.spilled {
+            Some(spilled) => spilled.shrunk_to(max_bytes),
+            None => StreamFilter::new(max_bytes.min(2 * size_of::<u64>() * self.by_id.len())),
+        };
+        for id in self.by_id.keys() {
+            filter.insert(id);
         }
+        filter
+    }
+
+    /// Adds the read of the row with this index and key. The reads determine which events
+    /// [`add_event`](Self::add_event) keeps, so they must be added first.
+    pub(super) fn add_read(&mut self, id: &StreamId, position: Position, key: &[u8], row: u32) {
+        self.push_read(id, position, 0, row, key);
     }
 
     /// Like [`add_read`](Self::add_read), for a reader from outside the stream's map. It sees only the events
     /// that arrived strictly before it: its *rank* among the items with its arrival is below that of any
     /// event.
     pub(super) fn add_outside_read(&mut self, id: &StreamId, position: Position, row: u32) {
-        if let Some(stream) = self.open(id, self.order.major(position)) {
-            let rank = if Mutant::ReplayedLookupSeesTies.is_on() { i64::MAX } else { -1 };
-            self.bytes += stream.push(position, rank, Role::Read(row), &[], &[]);
-            self.shrink();
-        }
+        let rank = if Mutant::ReplayedLookupSeesTies.is_on() { i64::MAX } else { -1 };
+        self.push_read(id, position, rank, row, &[]);
     }
 
-    /// Keeps all events of a stream from now on, even without a read, if the stream belongs to this pass.
+    fn push_read(&mut self, id: &StreamId, position: Position, rank: i64, row: u32, key: &[u8]) {
+        let major = self.order.major(position);
+        let Some(stream) = self.open(id) else { return };
+        stream.last_read = stream.last_read.max(Some(major));
+        self.bytes += stream.push(position, rank, Role::Read(row), key, &[]);
+
+        self.last_read = self.last_read.max(major);
+        let first_read = self.first_reads.entry(id.0).or_insert(position.time);
+        *first_read = position.time.min(*first_read);
+    }
+
+    /// Lets a stream come out even if it gets no item.
     pub(in crate::job) fn keep(&mut self, id: &StreamId) {
-        self.open(id, i64::MAX);
-        self.shrink();
+        self.open(id);
     }
 
-    /// Returns a stream, which is created if necessary, and lets it keep the events up to `last_read`.
-    /// Returns `None` if it belongs to another pass.
-    fn open(&mut self, id: &StreamId, last_read: i64) -> Option<&mut Stream> {
-        if !self.hashes.contains(&id.stable_hash()) {
-            return None;
-        }
-
+    /// Returns the part of a stream that is in memory, and creates it if necessary. Returns `None` if the
+    /// stream is not in the sample.
+    fn open(&mut self, id: &StreamId) -> Option<&mut Stream> {
         if !self.by_id.contains_key(id) {
-            let stream = Stream { items: Vec::new(), arena: Vec::new(), order: self.order, last_read };
+            if !self.hashes.contains(&id.stable_hash()) {
+                return None;
+            }
+            let stream = Stream::new(self.order);
             self.bytes += id.1.packed().len() + stream.size();
             self.by_id.insert(id.clone(), stream);
         }
-
-        let stream = self.by_id.get_mut(id)?;
-        stream.last_read = stream.last_read.max(last_read);
-        Some(stream)
+        self.by_id.get_mut(id)
     }
 
-    /// Goes on to the hashes that this pass has left out. Returns whether there are any.
-    pub(in crate::job) fn begin_next_range(&mut self) -> bool {
-        let end = *self.hashes.end();
-        if end == self.last_hash || Mutant::ReplayEndsAfterOnePass.is_on() {
-            return false;
+    /// Adds an event, unless its stream is known to have no read that would see it.
+    pub(super) fn add_event(&mut self, event: &StreamEvent) {
+        if self.last_read_of(&event.stream) >= Some(self.order.major(event.position())) {
+            self.keep_event(event);
         }
-        *self = Streams::new(end + 1..=self.last_hash, self.budget, self.order);
-        true
-    }
-
-    /// Adds an event, unless its stream is not open in this pass, or has no read that would see it.
-    pub(in crate::job) fn add_event(&mut self, event: &StreamEvent) {
-        self.add(event, false);
     }
 
     /// Like [`add_event`](Self::add_event), for readers from outside the stream's map. A delayed row is kept
     /// even if it arrived after all reads, so that they can [learn of it](Stream::unseen_rows).
     pub(super) fn add_outside_event(&mut self, event: &StreamEvent) {
         let is_delayed_row = !event.is_label && event.position().is_delayed(USUAL_DELAY_MS);
-        self.add(event, is_delayed_row);
+        if !is_delayed_row {
+            self.add_event(event);
+        } else if self.last_read_of(&event.stream).is_some() {
+            self.keep_event(event);
+        }
     }
 
-    /// Adds an event to its stream, if that is open. An event that no read sees is added only with
-    /// `keeps_unseen`.
-    fn add(&mut self, event: &StreamEvent, keeps_unseen: bool) {
-        let Some(stream) = self.by_id.get_mut(&event.stream) else { return };
-        let position = event.position();
-        let is_unseen = self.order.major(position) > stream.last_read;
-        if is_unseen && !keeps_unseen {
-            return;
-        }
-
+    /// Adds an event, whether or not its stream has a read.
+    pub(in crate::job) fn keep_event(&mut self, event: &StreamEvent) {
+        let Some(stream) = self.open(&event.stream) else { return };
         let is_label = event.is_label && !Mutant::ReplaySortsLabelsByKey.is_on();
         let role = if is_label { Role::Label } else { Role::Creation };
-        self.bytes += stream.push(position, event.rank, role, event.key.packed(), &event.packed);
-        self.shrink();
+        self.bytes += stream.push(event.position(), event.rank, role, event.key.packed(), &event.packed);
     }
 
-    /// Leaves the upper half of the hashes to a later pass, again and again, until the rest fits the budget.
-    /// A single stream is never split, so it may exceed the budget.
-    fn shrink(&mut self) {
-        while self.bytes > self.budget && self.by_id.len() > 1 && self.hashes.start() < self.hashes.end() {
-            let first = *self.hashes.start();
-            let last = self.hashes.start().midpoint(*self.hashes.end());
-            self.hashes = first..=last;
-            self.by_id.retain(|id, _| id.stable_hash() <= last);
-            self.bytes = self.by_id.iter().map(|(id, stream)| id.1.packed().len() + stream.size()).sum();
+    /// An upper bound of the [last read](Stream::last_read) of a stream; `None` if it has no read.
+    fn last_read_of(&self, id: &StreamId) -> Option<i64> {
+        if self.spilled.as_ref().is_some_and(|spilled| spilled.may_contain(id)) {
+            return Some(self.last_read);
         }
+        self.by_id.get(id)?.last_read
     }
 
-    /// Takes out all streams. They are sorted, because the points at which a job yields must not depend on a
-    /// randomly seeded hasher: a simulation could not be reproduced.
-    pub(in crate::job) fn drain(&mut self) -> BTreeMap<StreamId, Stream> {
-        std::mem::take(&mut self.by_id).into_iter().collect()
+    /// Spills the streams if they exceed the budget, or the memory that the node grants.
+    ///
+    /// # Errors
+    /// If the temporary file cannot be written, or the node has hardly any memory left.
+    pub(in crate::job) async fn make_room(&mut self) -> Result<()> {
+        let filter_bytes = self.spilled.as_ref().map_or(0, StreamFilter::bytes);
+        if let Err(refusal) = self.runs.scratch.reserve(self.bytes + filter_bytes) {
+            if self.bytes < MIN_RUN_BYTES {
+                return Err(refusal);
+            }
+            self.budget = self.budget.min(self.bytes / 2);
+        }
+
+        if self.bytes > self.budget { self.spill().await } else { Ok(()) }
+    }
+
+    /// Writes the streams to the temporary file as one run, and frees their memory.
+    async fn spill(&mut self) -> Result<()> {
+        let mut slice = TimeSlice::default();
+        let mut sorted = self.take_sorted(&mut slice).await;
+        let filter_bytes = MAX_FILTER_BYTES.min(self.budget / 16);
+        let spilled = self.spilled.get_or_insert_with(|| StreamFilter::new(filter_bytes));
+
+        let mut body = Vec::new();
+        while let Some((key, stream)) = sorted.pop_first() {
+            if stream.last_read.is_some() {
+                spilled.insert(&StreamId::from_sort_key(&key)?);
+            }
+            stream.pack(&mut body);
+            self.runs.push(&key, &body)?;
+            slice.spend(body.len() as u64).await;
+        }
+        self.runs.end_run()
+    }
+
+    /// Takes the streams out of memory, by their [sort keys](StreamId::sort_key).
+    async fn take_sorted(&mut self, slice: &mut TimeSlice) -> BTreeMap<Vec<u8>, Stream> {
+        // The order of the hash table is random. So every stream costs the same here, and the points at which
+        // a job yields are the same in each run of a simulation.
+        let mut sorted = BTreeMap::new();
+        for (id, stream) in mem::take(&mut self.by_id) {
+            sorted.insert(id.sort_key(self.partition_count), stream);
+            slice.spend(0).await;
+        }
+        self.bytes = 0;
+        sorted
+    }
+
+    /// Ends the collection.
+    pub(in crate::job) async fn finish(mut self) -> Result<SortedStreams> {
+        if self.spilled.is_some() && !Mutant::ReplayLosesLastRun.is_on() {
+            self.spill().await?;
+        }
+
+        let in_memory = match self.spilled {
+            Some(_) => BTreeMap::new(),
+            None => self.take_sorted(&mut TimeSlice::default()).await,
+        };
+        let merge = self.runs.merge(self.budget / 4)?;
+        Ok(SortedStreams { in_memory, merge, order: self.order, slice: TimeSlice::default() })
     }
 }
 
+/// Hands out one whole stream after the other, in the order of their [sort keys](StreamId::sort_key).
+#[derive(Debug)]
+pub(in crate::job) struct SortedStreams {
+    /// The streams, if none was spilled. Otherwise all are in the file.
+    in_memory: BTreeMap<Vec<u8>, Stream>,
+    merge: Merge,
+    order: Order,
+    slice: TimeSlice,
+}
+
+impl SortedStreams {
+    /// Returns the next stream whose window state is in this partition, and drops those of earlier
+    /// partitions. The streams must have been collected [by partition](Streams::by_partition).
+    pub(in crate::job) async fn next_in(
+        &mut self,
+        partition: PartitionId,
+    ) -> Result<Option<(StreamId, Stream)>> {
+        loop {
+            let in_memory = self.in_memory.keys().next().map(Vec::as_slice);
+            let Some(mut key) = in_memory.or(self.merge.next_key()) else { return Ok(None) };
+            let next_partition = PartitionId(u16::from_be_bytes(take(&mut key)?));
+            if next_partition > partition {
+                return Ok(None);
+            }
+
+            let next = self.next().await?;
+            if next_partition == partition {
+                return Ok(next);
+            }
+        }
+    }
+
+    /// Returns the next stream, whose items are not sorted yet; `None` after the last.
+    ///
+    /// # Errors
+    /// If the temporary file cannot be read, or the node has no memory for the stream.
+    pub(in crate::job) async fn next(&mut self) -> Result<Option<(StreamId, Stream)>> {
+        if let Some((key, stream)) = self.in_memory.pop_first() {
+            self.slice.spend(0).await;
+            return Ok(Some((StreamId::from_sort_key(&key)?, stream)));
+        }
+        let Some(key) = self.merge.next_key().map(<[u8]>::to_vec) else { return Ok(None) };
+
+        let mut stream = Stream::new(self.order);
+        let mut body = Vec::new();
+        while self.merge.next_key() == Some(&key) {
+            self.merge.take(&mut body)?;
+            stream.unpack(&body)?;
+
+            let bytes = self.merge.bytes() + stream.size();
+            self.merge.scratch.reserve(bytes)?;
+            self.slice.spend(body.len() as u64).await;
+        }
+        Ok(Some((StreamId::from_sort_key(&key)?, stream)))
+    }
+}
+
+/// Takes the first bytes of what was read from the temporary file.
+fn take<const N: usize>(bytes: &mut &[u8]) -> Result<[u8; N]> {
+    let (first, rest) = bytes.split_first_chunk().ok_or_else(damaged)?;
+    *bytes = rest;
+    Ok(*first)
+}
+
 impl Stream {
-    /// The memory that the stream takes, in bytes.
-    fn size(&self) -> usize {
-        size_of::<(StreamId, Stream)>() + self.items.capacity() * size_of::<Item>() + self.arena.capacity()
+    fn new(order: Order) -> Self {
+        Stream { items: Vec::new(), arena: Vec::new(), order, last_read: None }
+    }
+
+    /// The memory that the stream takes, in bytes. Its entry in a table counts twice, because tables are
+    /// partly empty.
+    pub(in crate::job) fn size(&self) -> usize {
+        let entry_bytes = 2 * size_of::<(StreamId, Stream)>();
+        entry_bytes + self.items.capacity() * size_of::<Item>() + self.arena.capacity()
+    }
+
+    /// Whether any row reads the stream.
+    pub(super) fn has_reads(&self) -> bool {
+        self.items.iter().any(|item| matches!(item.role, Role::Read(_)))
+    }
+
+    /// Replaces the content of `packed` by the items, as the temporary file holds them.
+    fn pack(&self, packed: &mut Vec<u8>) {
+        packed.clear();
+        for Item { position, rank, role, key, end } in &self.items {
+            for number in [position.time.0, position.arrival, *rank] {
+                packed.extend_from_slice(&number.to_le_bytes());
+            }
+            match role {
+                Role::Label => packed.push(0),
+                Role::Creation => packed.push(1),
+                Role::Read(row) => {
+                    packed.push(2);
+                    packed.extend_from_slice(&row.to_le_bytes());
+                }
+            }
+            for length in [key.len(), end - key.end] {
+                packed.extend_from_slice(&(length as u32).to_le_bytes());
+            }
+            packed.extend_from_slice(&self.arena[key.start..*end]);
+        }
+    }
+
+    /// Appends [packed](Self::pack) items.
+    fn unpack(&mut self, mut packed: &[u8]) -> Result<()> {
+        let rest = &mut packed;
+        while !rest.is_empty() {
+            let time = Timestamp(i64::from_le_bytes(take(rest)?));
+            let arrival = i64::from_le_bytes(take(rest)?);
+            let rank = i64::from_le_bytes(take(rest)?);
+            let role = match take(rest)? {
+                [0] => Role::Label,
+                [1] => Role::Creation,
+                _ => Role::Read(u32::from_le_bytes(take(rest)?)),
+            };
+
+            let key_bytes = u32::from_le_bytes(take(rest)?) as usize;
+            let event_bytes = u32::from_le_bytes(take(rest)?) as usize;
+            let key = rest.split_off(..key_bytes).ok_or_else(damaged)?;
+            let event = rest.split_off(..event_bytes).ok_or_else(damaged)?;
+            self.push(Position { time, arrival }, rank, role, key, event);
+        }
+        Ok(())
     }
 
     /// Appends an item. Returns the bytes by which the stream has grown.

@@ -22,7 +22,6 @@
 use std::{
     borrow::Cow,
     collections::{BTreeMap, HashMap},
-    ops::RangeInclusive,
     sync::Arc,
 };
 
@@ -41,7 +40,7 @@ use super::{
     completion::Gaps,
     events::{StreamEvent, Wanted, event_time, pull, rolling_arrival, section_events},
     lookups::{lookups_reading, pull_looked_up},
-    streams::{ALL_HASHES, Order, Position, Role, Stream, StreamId, Streams, USUAL_DELAY_MS},
+    streams::{Order, Position, Role, SortedStreams, Stream, StreamId, Streams, USUAL_DELAY_MS},
 };
 use crate::{
     job::{Pass, pace::TimeSlice},
@@ -49,10 +48,7 @@ use crate::{
     store::Record,
 };
 
-/// The replay of the rows of some partitions.
-///
-/// It needs the events of all other partitions too. It reads them once for each range of entities that fits
-/// its memory budget.
+/// The replay of the rows of some partitions. It needs the events of all other partitions too.
 #[derive(Debug)]
 pub(crate) struct WindowReplay {
     view: Arc<MapView>,
@@ -69,9 +65,8 @@ pub(crate) struct WindowReplay {
     /// The horizons of the map, its sections and the windows that it looks up, merged over all partitions
     /// that were read so far.
     horizons: Horizons,
-    /// The windows of other maps that the present range of streams reads, by their ids.
+    /// The windows of other maps that the rows read, by their ids.
     looked_up: BTreeMap<MapId, Coverage>,
-    streams: Streams,
     slice: TimeSlice,
 }
 
@@ -95,19 +90,15 @@ pub(crate) struct ReplayedRow {
 }
 
 impl WindowReplay {
-    /// Creates a replay that holds about `budget` bytes of events at a time, or all those of one entity if
-    /// that is more.
+    /// Creates a replay without rows.
     ///
     /// # Errors
     /// `internal` for a plain map.
-    pub(crate) fn new(view: Arc<MapView>, mode: ReplayMode, budget: usize) -> Result<Self> {
+    pub(crate) fn new(view: Arc<MapView>, mode: ReplayMode) -> Result<Self> {
         let schema = view.map.schema().ok_or_else(|| Error::internal("cannot replay a plain map"))?.clone();
         let sections = view.enricher.iter().flat_map(|enricher| enricher.active());
         let values: Vec<_> = sections.flat_map(Section::without_key).collect();
         let blank = with_scores(&schema, &Builder::of(&schema, Writer::Grid).finish_partial()?, &values)?;
-
-        let is_by_event_time = mode == ReplayMode::Recompute || Mutant::ReplaysByEventTime.is_on();
-        let order = if is_by_event_time { Order::EventTime } else { Order::Knowledge };
 
         Ok(WindowReplay {
             view,
@@ -119,20 +110,14 @@ impl WindowReplay {
             partitions: Vec::new(),
             horizons: Horizons::default(),
             looked_up: BTreeMap::new(),
-            streams: Streams::new(ALL_HASHES, budget, order),
             slice: TimeSlice::default(),
         })
     }
 
-    /// Creates a replay for a verification. It computes all windows, as a recompute does, but in the order in
-    /// which the grid came to know the events. It takes only the streams with these hashes.
-    pub(in crate::job) fn of_sample(
-        view: Arc<MapView>,
-        hashes: RangeInclusive<u64>,
-        budget: usize,
-    ) -> Result<Self> {
-        let streams = Streams::new(hashes, budget, Order::Knowledge);
-        Ok(WindowReplay { streams, ..WindowReplay::new(view, ReplayMode::Recompute, budget)? })
+    /// The order in which it folds the events.
+    fn order(&self) -> Order {
+        let is_by_event_time = self.mode == ReplayMode::Recompute || Mutant::ReplaysByEventTime.is_on();
+        if is_by_event_time { Order::EventTime } else { Order::Knowledge }
     }
 
     /// Adds all rows of the map in a partition, which were read by cluster time `now`. Returns about how many
@@ -191,53 +176,47 @@ impl WindowReplay {
         pass: &Pass,
         others: &[PartitionId],
     ) -> Result<Vec<Vec<ReplayedRow>>> {
-        loop {
-            self.compute_range(pass, others).await?;
-            if !self.begin_next_range() {
-                return Ok(self.into_partitions());
-            }
+        let streams = Streams::new(pass.host.scratch(), pass.budget, self.order());
+        let mut streams = self.collect(pass, others, streams).await?;
+        while let Some((id, mut stream)) = streams.next().await? {
+            self.fold(&id, &mut stream).await;
         }
+        Ok(self.into_partitions())
     }
 
-    /// Computes the values that rows read from the next range of streams, as many as fit the memory budget.
-    /// Returns those streams, sorted.
-    pub(in crate::job) async fn compute_range(
+    /// Adds the reads of the rows to `streams`, and then the events that they see.
+    pub(in crate::job) async fn collect(
         &mut self,
         pass: &Pass,
         others: &[PartitionId],
-    ) -> Result<BTreeMap<StreamId, Stream>> {
+        mut streams: Streams,
+    ) -> Result<SortedStreams> {
         for partition in &mut self.partitions {
             let horizons = pass.horizons(partition.id).await?;
             partition.horizon = horizons.get(pass.job.map);
             self.horizons.merge(&horizons);
         }
 
-        // The reads come first. They open the streams, and only open streams keep events.
-        self.sweep(Self::add_reads).await;
+        // The reads come first, because only the streams with a read keep events.
+        self.sweep(&mut streams, Self::add_reads).await?;
 
         // The events of the map's own entity are in the partitions of the rows that read them.
-        if self.streams.has(|id| id == pass.job.map) {
-            self.sweep(Self::add_rolling_event).await;
+        if streams.first_read(|id| id == pass.job.map).is_some() {
+            self.sweep(&mut streams, Self::add_rolling_event).await?;
         }
 
         // Those of sections may be in any partition.
-        if self.streams.has(|id| id != pass.job.map && id.owner() == pass.job.map) {
-            self.sweep(Self::add_section_events).await;
+        if streams.first_read(|id| id != pass.job.map && id.owner() == pass.job.map).is_some() {
+            self.sweep(&mut streams, Self::add_section_events).await?;
             let wanted = Wanted::Ready(self.view.map.enrichment.ready);
             for partition in others {
-                pull(pass, pass.job.map, *partition, &wanted, self.now, &mut self.streams).await?;
+                pull(pass, pass.job.map, *partition, &wanted, self.now, &mut streams).await?;
                 self.horizons.merge(&pass.horizons(*partition).await?);
             }
         }
 
-        self.looked_up =
-            pull_looked_up(pass, &self.view, self.now, &mut self.streams, &mut self.horizons).await?;
-        Ok(self.fold().await)
-    }
-
-    /// Goes on to the streams that the last range has left out. Returns whether there may be any.
-    pub(in crate::job) fn begin_next_range(&mut self) -> bool {
-        self.streams.begin_next_range()
+        self.looked_up = pull_looked_up(pass, &self.view, self.now, &mut streams, &mut self.horizons).await?;
+        streams.finish().await
     }
 
     /// The row of a [read](Role::Read).
@@ -264,18 +243,24 @@ impl WindowReplay {
     }
 
     /// Calls `visit` with the index of every row, and rejects the rows on which it fails.
-    async fn sweep(&mut self, visit: fn(&mut Self, usize, &StepBudget) -> Result<()>) {
+    async fn sweep(
+        &mut self,
+        streams: &mut Streams,
+        visit: fn(&Self, &mut Streams, usize, &StepBudget) -> Result<()>,
+    ) -> Result<()> {
         for index in 0..self.rows.len() {
             let steps = StepBudget::for_row();
-            if let Err(error) = visit(self, index, &steps) {
+            if let Err(error) = visit(self, streams, index, &steps) {
                 self.rows[index].reject(error);
             }
             self.slice.spend(steps.spent()).await;
+            streams.make_room().await?;
         }
+        Ok(())
     }
 
     /// Adds a read to the stream of each window state from which a row takes values.
-    fn add_reads(&mut self, index: usize, steps: &StepBudget) -> Result<()> {
+    fn add_reads(&self, streams: &mut Streams, index: usize, steps: &StepBudget) -> Result<()> {
         let ReplayedRow { record, values: Some(Ok(_)) } = &self.rows[index] else { return Ok(()) };
         let Some(gaps) = Gaps::of(&self.view, self.mode, record)? else { return Ok(()) };
         let Some(plan) = &self.view.rolling else { return Ok(()) };
@@ -288,7 +273,7 @@ impl WindowReplay {
         for (section, windows, _) in gaps.windows() {
             if let Some(entity) = section.key(&row_input)? {
                 let position = Position { time, arrival: plan.admitted_us(gaps.row) };
-                self.streams.add_read(&StreamId(windows.id, entity), position, record.key(), index);
+                streams.add_read(&StreamId(windows.id, entity), position, record.key(), index);
             }
         }
 
@@ -299,7 +284,7 @@ impl WindowReplay {
             let stream = StreamId(lookup.windows.id, entity);
             if !looked_up.contains(&stream) {
                 let position = Position { time, arrival: plan.admitted_us(gaps.row) };
-                self.streams.add_outside_read(&stream, position, index);
+                streams.add_outside_read(&stream, position, index);
                 looked_up.push(stream);
             }
         }
@@ -307,7 +292,7 @@ impl WindowReplay {
         if gaps.rolling().next().is_some() {
             let position = Position { time, arrival: rolling_arrival(plan, record)? };
             let stream = StreamId(self.view.map.id, entity_of(&key)?);
-            self.streams.add_read(&stream, position, record.key(), index);
+            streams.add_read(&stream, position, record.key(), index);
         }
         Ok(())
     }
@@ -316,7 +301,7 @@ impl WindowReplay {
     ///
     /// They are not pulled from the partition again, but come from the same copy of the row as its reads. So
     /// a row never counts itself, even if its time is being corrected.
-    fn add_section_events(&mut self, index: usize, steps: &StepBudget) -> Result<()> {
+    fn add_section_events(&self, streams: &mut Streams, index: usize, steps: &StepBudget) -> Result<()> {
         let view = &*self.view;
         let record = &self.rows[index].record;
         let key = Key::from_packed(record.key())?;
@@ -325,13 +310,13 @@ impl WindowReplay {
         // Failures of `where` are ignored here: they were counted when the row first sent its events.
         let ready = SchemaId(0)..view.map.enrichment.ready;
         for event in section_events(view, (&key, row), steps, ready, self.now, &mut drop)? {
-            self.streams.add_event(&StreamEvent::of_section(view, (&key, row), event)?);
+            streams.add_event(&StreamEvent::of_section(view, (&key, row), event)?);
         }
         Ok(())
     }
 
     /// Adds the event of a row for the map's own entity.
-    fn add_rolling_event(&mut self, index: usize, steps: &StepBudget) -> Result<()> {
+    fn add_rolling_event(&self, streams: &mut Streams, index: usize, steps: &StepBudget) -> Result<()> {
         let Some(plan) = &self.view.rolling else { return Ok(()) };
         let record = &self.rows[index].record;
         let key = Key::from_packed(record.key())?;
@@ -341,55 +326,55 @@ impl WindowReplay {
         let is_outlier = false;
         let packed = self.view.event_of(record, steps, time, is_outlier, &mut drop)?;
         let arrival = rolling_arrival(plan, record)?;
-        self.streams.add_event(&StreamEvent::of_rolling(self.view.map.id, key, arrival, packed)?);
+        streams.add_event(&StreamEvent::of_rolling(self.view.map.id, key, arrival, packed)?);
         Ok(())
     }
 
-    /// Folds each stream into a window state that starts out empty. At each read, the row takes its features
-    /// from the state so far. Returns the streams, sorted.
-    async fn fold(&mut self) -> BTreeMap<StreamId, Stream> {
-        let mut streams = self.streams.drain();
-        for (stream_id @ &StreamId(id, _), stream) in &mut streams {
-            let looked_up =
-                self.view.windows_lookups().map(|(_, lookup)| (lookup.windows.id, &lookup.windows.plan));
-            let Some((_, plan)) = self.view.plans().chain(looked_up).find(|(plan_id, _)| *plan_id == id)
-            else {
-                continue;
-            };
-            // A *series* is the part of a window state for one aggregated value. The events for the map's own
-            // entity have all its series, and those for a section only the ones that are ready to be served.
-            let ready_series = if id == self.view.map.id {
-                usize::MAX
-            } else {
-                plan.series_upto(self.view.map.enrichment.ready)
-            };
-
-            let mut window_state = Vec::new();
-            stream.sort();
-            let coverage = self.looked_up.get(&id);
-            let unseen = if coverage.is_some() { stream.unseen_rows(USUAL_DELAY_MS) } else { HashMap::new() };
-
-            for (role, time, _, event) in stream.items() {
-                if let Role::Read(index) = role {
-                    let horizon = self.horizon(id, index as usize);
-                    let row = &mut self.rows[index as usize];
-                    let read = match coverage {
-                        Some(coverage) => {
-                            let unseen = unseen.get(&index).copied();
-                            row.look_up(&self.view, stream_id, &window_state, time, coverage, unseen)
-                        }
-                        None => row.read(plan, ready_series, WindowState(&window_state), time, horizon),
-                    };
-                    if let Err(error) = read {
-                        row.reject(error);
-                    }
-                } else {
-                    window_state = WindowState(&window_state).fold(&plan.layout, event);
-                }
-                self.slice.spend(window_state.len() as u64).await;
-            }
+    /// Sorts a stream, and folds it into a window state that starts out empty. At each read, the row takes
+    /// its features from the state so far.
+    pub(in crate::job) async fn fold(&mut self, stream_id: &StreamId, stream: &mut Stream) {
+        let id = stream_id.0;
+        let looked_up =
+            self.view.windows_lookups().map(|(_, lookup)| (lookup.windows.id, &lookup.windows.plan));
+        let Some((_, plan)) = self.view.plans().chain(looked_up).find(|(plan_id, _)| *plan_id == id) else {
+            return;
+        };
+        if !stream.has_reads() {
+            return;
         }
-        streams
+
+        // A *series* is the part of a window state for one aggregated value. The events for the map's own
+        // entity have all its series, and those for a section only the ones that are ready to be served.
+        let ready_series = if id == self.view.map.id {
+            usize::MAX
+        } else {
+            plan.series_upto(self.view.map.enrichment.ready)
+        };
+
+        let mut window_state = Vec::new();
+        stream.sort();
+        let coverage = self.looked_up.get(&id);
+        let unseen = if coverage.is_some() { stream.unseen_rows(USUAL_DELAY_MS) } else { HashMap::new() };
+
+        for (role, time, _, event) in stream.items() {
+            if let Role::Read(index) = role {
+                let horizon = self.horizon(id, index as usize);
+                let row = &mut self.rows[index as usize];
+                let read = match coverage {
+                    Some(coverage) => {
+                        let unseen = unseen.get(&index).copied();
+                        row.look_up(&self.view, stream_id, &window_state, time, coverage, unseen)
+                    }
+                    None => row.read(plan, ready_series, WindowState(&window_state), time, horizon),
+                };
+                if let Err(error) = read {
+                    row.reject(error);
+                }
+            } else {
+                window_state = WindowState(&window_state).fold(&plan.layout, event);
+            }
+            self.slice.spend(window_state.len() as u64).await;
+        }
     }
 
     /// The horizon that applies when the row with this index reads a window state of the map or section `id`.

@@ -21,35 +21,35 @@ use crate::{
         replay::{
             lookups::lookups_reading,
             read_partitions,
-            streams::{Role, Stream, StreamId},
+            streams::{Order, Role, Stream, StreamId, Streams},
             windows::{ReplayedRow, WindowReplay},
         },
     },
-    partition::{Barrier, MapView},
+    partition::{Barrier, MapView, ReplayMode},
 };
 
 /// Verifies as many of the `open` partitions, those that have not finished this stage, as fit the memory
 /// budget, and reports them. A later pass takes the others.
 pub(in crate::job) async fn verify(pass: &Pass, open: &[PartitionId]) -> Result<()> {
     let view = pass.map()?;
-    let mut replay = WindowReplay::of_sample(view.clone(), sampled_hashes(pass)?, pass.budget)?;
+    let mut replay = WindowReplay::new(view.clone(), ReplayMode::Recompute)?;
     let (targets, others) = read_partitions(pass, open, &mut replay).await?;
 
-    // Compare one range of entities at a time, while its streams are in memory.
+    // All windows are computed, as in a recompute, but in the order in which the grid came to know the events.
+    let streams = Streams::new(pass.host.scratch(), pass.budget, Order::Knowledge);
+    let mut streams = replay.collect(pass, &others, streams.of_sample(sampled_hashes(pass)?)).await?;
+
     let mut features = feature_columns(view);
     features.extend(looked_up_columns(&pass.view, view));
     let mut check = RowCheck { view, outcomes: Outcomes::new(view), slice: TimeSlice::default() };
-    loop {
-        for (id, stream) in replay.compute_range(pass, &others).await? {
-            let Some(features) = features.get(&id.0) else { continue };
-            // The precision of looked-up windows depends on the settings of the map that keeps them.
-            let Some(keeper) = pass.view.maps.get(&id.0.owner()) else { continue };
-            let times = EventTimes::new(keeper, replay.has_horizon(id.0));
-            check.compare_stream(&replay, &id, &stream, features, times).await?;
-        }
-        if !replay.begin_next_range() {
-            break;
-        }
+    while let Some((id, mut stream)) = streams.next().await? {
+        replay.fold(&id, &mut stream).await;
+
+        let Some(features) = features.get(&id.0) else { continue };
+        // The precision of looked-up windows depends on the settings of the map that keeps them.
+        let Some(keeper) = pass.view.maps.get(&id.0.owner()) else { continue };
+        let times = EventTimes::new(keeper, replay.has_horizon(id.0));
+        check.compare_stream(&replay, &id, &stream, features, times).await?;
     }
 
     // Count the rows of each partition for its report, and note how many of them a user has corrected since

@@ -27,10 +27,10 @@ use crate::{
         pace::{BATCH_BYTES, TimeSlice},
         pass::Target,
         rebuild::{
-            collect_range,
+            Collected, Journalled, collect,
             swap::{fold, fold_stream, unseen},
         },
-        replay::streams::{Order, Stream, StreamId, Streams},
+        replay::streams::{Order, SortedStreams, Stream, StreamId, Streams},
     },
     partition::{JobWork, JournalPosition, JournalReading, Rebuild, WorkReply},
     store::Record,
@@ -106,36 +106,28 @@ impl<'a> StateCheck<'a> {
         sources: &[PartitionId],
     ) -> Result<()> {
         let pass = self.pass;
-        let targets: Vec<_> =
-            pass.await_writes(partitions).await?.into_iter().map(|(target, _)| target).collect();
         let is_backfill = false;
         let rebuild = Rebuild::new(RebuildScope::new(ids, &[]), is_backfill, pass.budget);
-        let mut streams = Streams::new(self.hashes.clone(), pass.budget, Order::EventTime);
+        let streams = Streams::new(pass.host.scratch(), pass.budget, Order::EventTime);
+        let collected = collect(pass, partitions, &rebuild, streams.of_sample(self.hashes.clone())).await?;
+        let Some(Collected { journals, parts, mut streams }) = collected else { return Ok(()) };
 
-        // Each iteration takes one range of entities that fits the memory budget.
-        while let Some(mut range) = collect_range(pass, &targets, &rebuild, &mut streams).await? {
-            // The horizons are fetched after the rows were read, so that they cover the rows that have
-            // expired meanwhile.
-            let mut horizons = Horizons::default();
-            for source in sources {
-                horizons.merge(&pass.horizons(*source).await?);
-            }
+        // The horizons are fetched after the rows were read, so that they cover the rows that have expired
+        // meanwhile.
+        let mut horizons = Horizons::default();
+        for source in sources {
+            horizons.merge(&pass.horizons(*source).await?);
+        }
 
-            for (target, journal) in targets.iter().zip(&range.journals) {
-                let streams = range.streams.remove(&target.partition).unwrap_or_default();
-                self.compare_streams(target, journal, streams, &horizons).await?;
-            }
+        for Journalled { target, journal, .. } in journals {
+            self.compare_streams(&target, &journal, &mut streams, &horizons).await?;
+        }
 
-            // Every range reads all rows, so its counts replace the earlier ones. Only open partitions are
-            // reported.
-            for part in range.parts {
-                if let Some(counted) = self.parts.get_mut(&part.partition) {
-                    *counted = part;
-                }
-            }
-
-            if !streams.begin_next_range() {
-                break;
+        // The sections and the own entity have the same rows, so the later counts replace the earlier ones.
+        // Only open partitions are reported.
+        for part in parts {
+            if let Some(counted) = self.parts.get_mut(&part.partition) {
+                *counted = part;
             }
         }
         Ok(())
@@ -147,22 +139,28 @@ impl<'a> StateCheck<'a> {
         &mut self,
         target: &Target<'_>,
         journal: &Arc<Rebuild>,
-        streams: BTreeMap<StreamId, Stream>,
+        streams: &mut SortedStreams,
         horizons: &Horizons,
     ) -> Result<()> {
         let mut batch = Vec::new();
         let mut bytes = 0;
-        for (id, mut pulled) in streams {
+        let mut stream_bytes = 0;
+        while let Some((id, mut pulled)) = streams.next_in(target.partition).await? {
             let StreamId(map, entity) = &id;
             let Some((_, plan)) = target.map.plans().find(|(plan_id, _)| plan_id == map) else { continue };
             let horizon = horizons.get(*map);
             let state = fold_stream(&plan.layout, entity, &mut pulled, &mut self.slice).await;
             bytes += state.size();
+            stream_bytes += pulled.size();
             batch.push(Rebuilt { id, plan, state, pulled, offset: 0, horizon });
 
-            if batch.len() >= self.pass.batch_rows() || bytes >= BATCH_BYTES {
+            if batch.len() >= self.pass.batch_rows()
+                || bytes >= BATCH_BYTES
+                || stream_bytes >= self.pass.budget
+            {
                 self.compare_batch(target, journal, std::mem::take(&mut batch)).await?;
                 bytes = 0;
+                stream_bytes = 0;
             }
         }
 

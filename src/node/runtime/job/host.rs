@@ -7,7 +7,7 @@ use embergrid_catalog::{Command, Job, JobChange, JobPart};
 use embergrid_core::{
     archive::{ArchiveReader, Selection},
     binding::{Compiled, Scores},
-    job::{EventPage, EventQuery, Host, HostFuture, Pass, WantedRow},
+    job::{EventPage, EventQuery, Host, HostFuture, Pass, Scratch, WantedRow},
     partition::{Barrier, JobWork, MapView, WorkReply},
     store::{Reader, Record},
 };
@@ -95,6 +95,10 @@ impl Host for NodeHost {
 
     fn has_live_requests(&self) -> bool {
         self.grid.pacer().has_live_requests()
+    }
+
+    fn scratch(&self) -> Box<dyn Scratch> {
+        self.grid.scratch(None)
     }
 
     fn rows_per_batch(&self, binding: &Compiled) -> Result<usize> {

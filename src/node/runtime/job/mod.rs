@@ -10,6 +10,7 @@ mod driver;
 mod host;
 mod remote;
 mod schedule;
+mod scratch;
 
 use std::sync::Arc;
 

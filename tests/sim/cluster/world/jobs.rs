@@ -12,7 +12,7 @@ use std::{
 use embergrid_catalog::{Command, Job, JobChange, JobPart, JobStage};
 use embergrid_core::{
     binding::{Compiled, Scores},
-    job::{EventPage, EventQuery, Host, HostFuture, Pass, WantedRow},
+    job::{EventPage, EventQuery, Host, HostFuture, Pass, Scratch, WantedRow},
     partition::{Barrier, BarrierPosition, JobBatch, JobWork, MapView, ReplyTo, View, WorkReply},
     store::{Reader, Record, TableReader},
     worker::Input,
@@ -33,7 +33,7 @@ use super::{
 
 /// The connection under which jobs are answered.
 pub(super) const JOBS: u32 = 1;
-/// The budgets of replays, in bytes. The small ones force several passes.
+/// The budgets of replays, in bytes. The small ones force spills and several passes.
 const BUDGETS: [usize; 3] = [16 << 10, 64 << 10, usize::MAX];
 /// The least budget for purchases after the storm. Each pass reads all rows, and without writes or faults a
 /// few show as much as dozens.
@@ -147,6 +147,10 @@ impl Host for Mailbox {
             self.0.lock().read(partition, *map, |table| table.find(key.packed()))
         };
         Box::pin(ready(keys.iter().map(read).collect()))
+    }
+
+    fn scratch(&self) -> Box<dyn Scratch> {
+        Box::new(Vec::new())
     }
 
     fn rows_per_batch(&self, _: &Compiled) -> Result<usize> {

@@ -6,13 +6,13 @@
 //! its time.
 //!
 //! An entity may have several *window states* (summaries of its events), as when one counts rows and another
-//! one labels. They share one stream here, so that all features of a pair are computed in the same pass.
+//! one labels. They share one stream here, so that all features of a pair are computed together.
 //!
-//! The streams may not fit into memory at once. So the caller repeats these steps for each *pass*:
+//! The caller takes these steps:
 //!
 //! 1. [`Retrieval::add_reads`] opens the streams, and returns the query for their events.
 //! 2. The primaries [`scan`] their rows with that, and [`Retrieval::add_page`] takes the results.
-//! 3. [`Retrieval::fold`] computes the features of the pairs in this pass.
+//! 3. [`Retrieval::fold`] computes the features of the pairs.
 //!
 //! Numbered rules are those of `src/docs/internals/protocol.md`.
 
@@ -29,10 +29,11 @@ use embergrid_definitions::{
 };
 use embergrid_types::{Error, Key, KeyRef, Result, Timestamp};
 
-use self::scan::StreamFilter;
 pub use self::scan::{RetrievalPage, RetrievalQuery, RetrievalScan};
 use super::{
-    streams::{ALL_HASHES, Order, Position, Role, StreamId, Streams, USUAL_DELAY_MS},
+    filter::StreamFilter,
+    spill::Scratch,
+    streams::{Order, Position, Role, StreamId, Streams, USUAL_DELAY_MS},
     survey::Survey,
 };
 use crate::{
@@ -42,8 +43,8 @@ use crate::{
 
 /// The bytes of values at which a batch of results is full.
 const BATCH_BYTES: usize = 256 << 10;
-/// A retrieval fails if it gets less memory than this for its streams, because it would need too many passes.
-const MIN_BUDGET: usize = 1 << 20;
+/// The filter of streams travels with the request for each page, so it must be much smaller than a page.
+const FILTER_BYTES: usize = 128 << 10;
 
 /// What a client asks for.
 #[derive(Debug)]
@@ -73,9 +74,6 @@ pub struct RetrievedBatch {
     pub delayed: u32,
 }
 
-/// Asks for memory: the streams now take this many bytes in all.
-type Reserve = Box<dyn Fn(usize) -> Result<()> + Send + Sync>;
-
 /// A retrieval in progress.
 pub struct Retrieval {
     request: RetrievalRequest,
@@ -86,22 +84,26 @@ pub struct Retrieval {
     time_column: String,
     /// The client is warned of unseen rows that arrived more than this after their event times.
     lateness_ms: i64,
-    /// The window states of the entity that have a wanted feature. Each computes only those features.
-    windows: Vec<NamedWindows>,
-    /// The wanted features, in the order of the result.
-    outputs: Vec<NamedFeature>,
-    /// The query of each pass, apart from its filter.
+    features: WantedFeatures,
+    /// The query for the events, apart from its filter.
     query: RetrievalQuery,
     /// What the scans have found out about all rows of the map.
     survey: Survey,
     streams: Streams,
-    reserve: Reserve,
     slice: TimeSlice,
+}
+
+/// The features that a client asks for.
+struct WantedFeatures {
+    /// The window states of the entity that have a wanted feature. Each computes only those features.
+    windows: Vec<NamedWindows>,
+    /// The wanted features, in the order of the result.
+    outputs: Vec<NamedFeature>,
 }
 
 impl Retrieval {
     /// Checks a request at cluster time `now`. The retrieval holds up to `budget` bytes of reads and events
-    /// at a time, or fewer if `reserve` does not grant so many.
+    /// in memory, or fewer if `scratch` does not grant so many.
     ///
     /// # Errors
     /// `invalid` if the map lacks the entity or a feature, a feature awaits its backfill, or a time is in
@@ -111,7 +113,7 @@ impl Retrieval {
         mut request: RetrievalRequest,
         now: Timestamp,
         budget: usize,
-        reserve: Reserve,
+        scratch: Box<dyn Scratch>,
     ) -> Result<Self> {
         let map = &view.map;
         let plan = view.rolling.as_ref().ok_or_else(|| no_features(view))?;
@@ -151,12 +153,10 @@ impl Retrieval {
             entity: Column::new(name.entity, kind),
             time_column: columns[plan.time].name.clone(),
             lateness_ms: plan.layout.lateness_ms().max(USUAL_DELAY_MS),
-            windows,
-            outputs,
+            features: WantedFeatures { windows, outputs },
             query,
             survey: Survey::default(),
-            streams: Streams::new(ALL_HASHES, budget, Order::Knowledge),
-            reserve,
+            streams: Streams::new(scratch, budget, Order::Knowledge),
             slice: TimeSlice::default(),
         })
     }
@@ -173,16 +173,17 @@ impl Retrieval {
 
     /// The columns of the result.
     pub fn columns(&self) -> Vec<Column> {
-        self.outputs
+        self.features
+            .outputs
             .iter()
             .map(|feature| Column::new(feature.name.clone(), feature.kind).nullable())
             .collect()
     }
 
-    /// Begins a pass with the reads of its pairs. Returns the query for their events.
+    /// Adds the reads of the pairs. Returns the query for their events.
     ///
     /// # Errors
-    /// `invalid` if an entity is not of its type, and the errors of `reserve`.
+    /// `invalid` if an entity is not of its type, and the errors of the [`Scratch`].
     pub async fn add_reads(&mut self) -> Result<RetrievalQuery> {
         let count = u32::try_from(self.request.entities.len())
             .map_err(|_| Error::invalid("the request has too many pairs"))?;
@@ -193,73 +194,65 @@ impl Retrieval {
             let time = Timestamp(self.request.times_ms[index as usize]);
             self.streams.add_outside_read(&id, Position { time, arrival: time.as_micros() }, index);
 
-            self.fit_memory()?;
+            self.streams.make_room().await?;
             self.slice.spend(0).await;
         }
 
-        Ok(RetrievalQuery { filter: StreamFilter::of(&self.streams), ..self.query.clone() })
-    }
-
-    /// Whether this pass has any pairs. It loses some to later passes whenever memory runs short.
-    pub fn has_reads(&self) -> bool {
-        self.streams.ids().next().is_some()
+        Ok(RetrievalQuery { filter: self.streams.filter(FILTER_BYTES), ..self.query.clone() })
     }
 
     /// Adds the events of a page.
     ///
     /// # Errors
-    /// The errors of `reserve`.
+    /// The errors of the [`Scratch`].
     pub async fn add_page(&mut self, page: RetrievalPage) -> Result<()> {
         self.survey.merge(page.survey);
         for event in page.events {
             self.streams.add_outside_event(&event);
-            self.fit_memory()?;
+            self.streams.make_room().await?;
             self.slice.spend(0).await;
         }
         Ok(())
     }
 
-    /// Reserves the memory of the streams. While the node lacks it, more of them are left to later passes.
-    fn fit_memory(&mut self) -> Result<()> {
-        loop {
-            let bytes = self.streams.bytes();
-            let Err(error) = (self.reserve)(bytes) else { return Ok(()) };
-            self.streams.set_budget((bytes / 2).max(MIN_BUDGET));
-            if self.streams.bytes() == bytes {
-                return Err(error);
-            }
-        }
-    }
-
-    /// Ends a pass that has all its events, and gives the features of its pairs to `emit`. `horizons` are the
-    /// latest event times among the expired rows. They must have been read after the rows.
+    /// Ends a retrieval that has all its events, and gives the features of its pairs to `emit`. `horizons` are
+    /// the latest event times among the expired rows. They must have been read after the rows.
     ///
     /// # Errors
     /// `invalid` if the request should have had the option `history`, and those of `emit`.
     pub async fn fold<F: Future<Output = Result<()>>>(
-        &mut self,
+        mut self,
         horizons: &Horizons,
         mut emit: impl FnMut(RetrievedBatch) -> F,
     ) -> Result<()> {
         self.check_times_are_known(horizons)?;
-        let coverages: Vec<_> =
-            self.windows.iter().map(|windows| self.survey.coverage(&self.view, windows, horizons)).collect();
+        let coverages: Vec<_> = self
+            .features
+            .windows
+            .iter()
+            .map(|windows| self.survey.coverage(&self.view, windows, horizons))
+            .collect();
 
         let mut batch = RetrievedBatch::default();
-        for mut stream in self.streams.drain().into_values() {
-            let mut states = vec![Vec::new(); self.windows.len()];
+        let mut streams = self.streams.finish().await?;
+        while let Some((_, mut stream)) = streams.next().await? {
+            if !stream.has_reads() {
+                continue;
+            }
+
+            let mut states = vec![Vec::new(); self.features.windows.len()];
             stream.sort();
             let unseen = stream.unseen_rows(self.lateness_ms);
             for (role, time, _, event) in stream.items() {
                 if let Role::Read(pair) = role {
                     batch.pairs.push(pair);
-                    self.read(&states, time, &coverages, &mut batch);
-                    if unseen.get(&pair).is_some_and(|unseen| self.has_window_over(*unseen, time)) {
+                    self.features.read(&states, time, &coverages, &mut batch);
+                    if unseen.get(&pair).is_some_and(|unseen| self.features.has_window_over(*unseen, time)) {
                         batch.delayed += 1;
                     }
                 } else if let Some((&index, packed)) = event.0.split_last() {
                     let index = usize::from(index);
-                    let layout = &self.windows[index].plan.layout;
+                    let layout = &self.features.windows[index].plan.layout;
                     states[index] = WindowState(&states[index]).fold(layout, Event(packed));
                 }
 
@@ -277,11 +270,6 @@ impl Retrieval {
         Ok(())
     }
 
-    /// Goes on to the pairs that the last pass has left out. Returns whether there may be any.
-    pub fn begin_next_pass(&mut self) -> bool {
-        self.streams.begin_next_range()
-    }
-
     /// Rejects times at which the map had events by their event times, but the grid knew none of them yet.
     fn check_times_are_known(&self, horizons: &Horizons) -> Result<()> {
         if self.request.is_history {
@@ -296,7 +284,9 @@ impl Retrieval {
         Err(Error::invalid(start.describe(&self.view.map.name, time))
             .hint("to treat each event as known at its event time, use the option `history=true`"))
     }
+}
 
+impl WantedFeatures {
     /// Whether the window of any wanted feature at `time` reaches back to an `earlier` time.
     fn has_window_over(&self, earlier: Timestamp, time: Timestamp) -> bool {
         self.windows.iter().any(|NamedWindows { plan, .. }| {

@@ -1,6 +1,6 @@
 //! The part of a [retrieval](super) that runs on the primaries: it turns their rows into pages of events.
 //!
-//! Only the events of the entities that a pass asks about travel, but every row is added to the [`Survey`].
+//! Only the events of the entities that the client asks about travel, but every row is added to the [`Survey`].
 
 use std::mem;
 
@@ -12,7 +12,8 @@ use serde::{Deserialize, Serialize};
 use crate::{
     job::replay::{
         events::{EventQuery, StreamEvent},
-        streams::{StreamId, Streams},
+        filter::StreamFilter,
+        streams::StreamId,
         survey::Survey,
     },
     partition::{MapView, entity_of, no_features},
@@ -24,7 +25,7 @@ const ROW_STEPS: u64 = 100;
 /// The steps that are charged for each event of a page.
 const EVENT_STEPS: u64 = 300;
 
-/// Selects the events for one pass of a retrieval. The primaries evaluate it on all rows of the map.
+/// Selects the events for a retrieval. The primaries evaluate it on all rows of the map.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct RetrievalQuery {
     /// The map.
@@ -37,6 +38,7 @@ pub struct RetrievalQuery {
     pub(super) level: SchemaId,
     pub(super) is_history: bool,
     pub(super) now: Timestamp,
+    /// It keeps most events that no pair needs off the network.
     pub(super) filter: StreamFilter,
 }
 
@@ -60,7 +62,7 @@ impl RetrievalPage {
 impl RetrievalQuery {
     /// Its memory in bytes.
     pub fn bytes(&self) -> usize {
-        size_of_val(self.filter.0.as_slice())
+        self.filter.bytes()
     }
 
     /// Prepares the query for the rows of one node.
@@ -130,36 +132,4 @@ impl RetrievalScan {
 fn known_us(is_history: bool, time_ms: i64, admitted_us: i64) -> i64 {
     let time_us = Timestamp(time_ms).as_micros();
     if is_history { time_us } else { time_us.max(admitted_us) }
-}
-
-/// A Bloom filter of streams, with one hash function. It keeps most events that no pair needs off the
-/// network.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct StreamFilter(Vec<u64>);
-
-impl StreamFilter {
-    /// The filter travels with the request for each page, so it must be much smaller than a page: 128 KiB.
-    const MAX_WORDS: usize = 16 << 10;
-    const MIN_WORDS: usize = 128;
-
-    pub(super) fn of(streams: &Streams) -> Self {
-        let words = streams.ids().count().clamp(Self::MIN_WORDS, Self::MAX_WORDS);
-        let mut filter = StreamFilter(vec![0; words]);
-        for id in streams.ids() {
-            let (word, bit) = filter.place(id);
-            filter.0[word] |= bit;
-        }
-        filter
-    }
-
-    fn may_contain(&self, id: &StreamId) -> bool {
-        let (word, bit) = self.place(id);
-        self.0.get(word).is_some_and(|bits| bits & bit != 0)
-    }
-
-    /// The index of a stream's word, and the mask of its bit.
-    fn place(&self, id: &StreamId) -> (usize, u64) {
-        let hash = id.stable_hash();
-        ((hash / 64 % self.0.len().max(1) as u64) as usize, 1 << (hash % 64))
-    }
 }

@@ -75,7 +75,7 @@ impl Payments {
         host.log().horizons = self.horizons();
         let barrier = RowVersion(self.bench.core.end().seq.0);
 
-        let mut replay = WindowReplay::new(pass.map().unwrap().clone(), mode, usize::MAX).unwrap();
+        let mut replay = WindowReplay::new(pass.map().unwrap().clone(), mode).unwrap();
         replay.add_partition(PARTITION, self.rows(), barrier, self.bench.now().wall);
         let rows = finish(replay.compute(&pass, &[])).unwrap().remove(0);
         finish(results::store(&pass.target(PARTITION).unwrap(), mode, rows)).unwrap();

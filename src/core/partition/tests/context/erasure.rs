@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     binding::{Compiled, Scores},
-    job::{EventPage, EventQuery, Host, HostFuture, Pass, WantedRow, tests::finish},
+    job::{EventPage, EventQuery, Host, HostFuture, Pass, Scratch, WantedRow, tests::finish},
     partition::{Barrier, JobBatch, JobWork, MapView, ReplyTo, Ticket, WorkReply},
     store::Reader,
 };
@@ -88,6 +88,10 @@ impl Host for Node {
 
     fn read_rows<'a>(&'a self, _: &'a [WantedRow]) -> HostFuture<'a, Vec<Option<Record>>> {
         Box::pin(ready(Ok(Vec::new())))
+    }
+
+    fn scratch(&self) -> Box<dyn Scratch> {
+        Box::new(Vec::new())
     }
 
     fn rows_per_batch(&self, _: &Compiled) -> Result<usize> {

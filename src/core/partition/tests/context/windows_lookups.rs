@@ -5,6 +5,7 @@ use embergrid_types::RowVersion;
 use super::*;
 use crate::{
     job::{
+        Pass,
         replay::{results, windows::WindowReplay},
         tests::{Recorder, finish},
     },
@@ -91,9 +92,10 @@ impl Payments {
             host.log().horizons.raise(LOGINS, Timestamp(WALL + ms));
         }
 
-        // The budget is so small that each entity takes a pass of its own.
+        // The budget is so small that each read and each page of events is spilled.
+        let pass = Pass { budget: 1, ..pass };
         let view = pass.view.maps[&PAYMENTS].clone();
-        let mut replay = WindowReplay::new(view.clone(), mode, 1).unwrap();
+        let mut replay = WindowReplay::new(view.clone(), mode).unwrap();
         let after_all = RowVersion(i64::MAX as u64);
         replay.add_partition(PartitionId(0), self.rows_of(PAYMENTS), after_all, self.bench.now().wall);
         let rows = finish(replay.compute(&pass, &[])).unwrap().remove(0);

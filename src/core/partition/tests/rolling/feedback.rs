@@ -225,7 +225,7 @@ fn a_retrieval_counts_what_was_served_and_knows_nothing_of_the_scores_of_history
         times_ms: vec![WALL - 29_000, WALL],
     };
     let mut retrieval =
-        Retrieval::new(&view, request, Timestamp(WALL), usize::MAX, Box::new(|_| Ok(()))).unwrap();
+        Retrieval::new(&view, request, Timestamp(WALL), usize::MAX, Box::new(Vec::new())).unwrap();
     let scan = finish(retrieval.add_reads()).unwrap().compile(&view).unwrap();
     let mut page = RetrievalPage::default();
     for row in map.bench.core.reader().read_table(PAYMENTS, TableReader::rows, || 0).unwrap() {

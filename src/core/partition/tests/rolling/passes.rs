@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use super::*;
 use crate::{
     binding::{Compiled, Scores},
-    job::{EventPage, EventQuery, Host, HostFuture, Pass, WantedRow, tests::Recorder},
+    job::{EventPage, EventQuery, Host, HostFuture, Pass, Scratch, WantedRow, tests::Recorder},
     partition::{Barrier, JobBatch, JobWork, MapView, ReplyTo, WorkReply},
     store::{Reader, TableReader},
 };
@@ -65,6 +65,10 @@ impl Host for Relay {
 
     fn read_rows<'a>(&'a self, _: &'a [WantedRow]) -> HostFuture<'a, Vec<Option<Record>>> {
         Box::pin(ready(Ok(Vec::new())))
+    }
+
+    fn scratch(&self) -> Box<dyn Scratch> {
+        Box::new(Vec::new())
     }
 
     fn rows_per_batch(&self, _: &Compiled) -> Result<usize> {

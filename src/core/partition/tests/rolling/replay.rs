@@ -8,6 +8,7 @@ use embergrid_types::{Class, JobId, NodeId, PartitionId, RowVersion};
 use super::*;
 use crate::{
     job::{
+        Pass,
         replay::{results, windows::WindowReplay},
         seed::send_events,
         tests::{Recorder, finish},
@@ -104,7 +105,8 @@ impl Payments {
     ) -> Arc<Recorder> {
         let (host, pass) = Recorder::with_any_job(&self.bench, "payments");
         host.log().remote_rows = others.to_vec();
-        let mut replay = WindowReplay::new(self.map_view(), mode, budget).unwrap();
+        let pass = Pass { budget, ..pass };
+        let mut replay = WindowReplay::new(self.map_view(), mode).unwrap();
         replay.add_partition(PartitionId(0), own.to_vec(), barrier, self.bench.now().wall);
         let rows = finish(replay.compute(&pass, &[PartitionId(1)])).unwrap().remove(0);
         finish(results::store(&pass.target(PartitionId(0)).unwrap(), mode, rows)).unwrap();
@@ -163,7 +165,7 @@ fn loaded_rows_count_earlier_events_by_time_and_key_and_are_scored_only_afterwar
 }
 
 #[test]
-fn the_values_depend_neither_on_the_partitions_nor_on_the_passes() {
+fn the_values_depend_neither_on_the_partitions_nor_on_the_budget() {
     let mut map = Payments::of(1, &with_peers());
     let name = |id: i64| format!("{}{id}", ["a", "b", "c"][id as usize % 3]);
     (0..60).for_each(|id| map.load(&name(id), id - 60, (id % 6) as f64));
@@ -171,7 +173,7 @@ fn the_values_depend_neither_on_the_partitions_nor_on_the_passes() {
     let (left, right) = rows.split_at(25);
     for (own, others, budget) in [(left, right, usize::MAX), (right, left, 1)] {
         let (steps, pulls) = map.replay_part(ReplayMode::Fill, budget, own, others);
-        assert_eq!(pulls > 1, budget == 1);
+        assert_eq!(pulls, 1, "the rows are read once");
         steps.into_iter().for_each(|step| map.amend(step));
     }
     (0..60).for_each(|id| assert_eq!(map.integer(&name(id), "peers"), Some(id / 6), "row {id}"));

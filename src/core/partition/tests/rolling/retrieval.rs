@@ -1,21 +1,46 @@
 //! Point-in-time retrieval over the rows of the bench.
 
-use std::future::ready;
+use std::{
+    future::ready,
+    sync::{Arc, Mutex},
+};
 
 use embergrid_base::row::tuple;
 use embergrid_definitions::{expr::StepBudget, rolling::Horizons};
 
 use super::*;
 use crate::{
-    job::{Retrieval, RetrievalPage, RetrievalRequest, RetrievedBatch, tests::finish},
+    job::{Retrieval, RetrievalPage, RetrievalRequest, RetrievedBatch, Scratch, tests::finish},
     store::TableReader,
 };
 
 /// What a retrieval has returned, and what that took.
 struct Retrieved {
     counts: Vec<Option<i64>>,
-    passes: usize,
+    spilled_bytes: usize,
     page_bytes: usize,
+}
+
+/// A node that has so many bytes of memory, and a temporary file.
+#[derive(Debug)]
+struct Node {
+    memory: usize,
+    file: Arc<Mutex<Vec<u8>>>,
+}
+
+impl Scratch for Node {
+    fn reserve(&mut self, bytes: usize) -> Result<()> {
+        if bytes <= self.memory { Ok(()) } else { Err(Error::invalid("full")) }
+    }
+
+    fn append(&mut self, bytes: &[u8]) -> Result<()> {
+        self.file.lock().unwrap().extend_from_slice(bytes);
+        Ok(())
+    }
+
+    fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<()> {
+        self.file.lock().unwrap().read(offset, buffer)
+    }
 }
 
 /// Each of the cards `a` to `z` has paid at each of the last five seconds.
@@ -40,32 +65,30 @@ fn retrieve(map: &Payments, pairs: &[(char, i64)], budget: usize, memory: usize)
         entities: pairs.iter().map(|(card, _)| card.to_string()).collect(),
         times_ms: pairs.iter().map(|(_, ms)| WALL + ms).collect(),
     };
-    let reserve = move |bytes: usize| if bytes <= memory { Ok(()) } else { Err(Error::invalid("full")) };
-    let mut retrieval = Retrieval::new(&view, request, Timestamp(WALL), budget, Box::new(reserve))?;
+    let file = Arc::<Mutex<Vec<u8>>>::default();
+    let node = Box::new(Node { memory, file: file.clone() });
+    let mut retrieval = Retrieval::new(&view, request, Timestamp(WALL), budget, node)?;
 
-    let mut result = Retrieved { counts: vec![None; pairs.len()], passes: 0, page_bytes: 0 };
-    loop {
-        let scan = finish(retrieval.add_reads())?.compile(&view)?;
-        let mut page = RetrievalPage::default();
-        for row in &rows {
-            scan.add(&view, &mut page, row, &StepBudget::for_row())?;
-        }
-        result.passes += 1;
-        result.page_bytes += page.bytes();
-        finish(retrieval.add_page(page))?;
-
-        let take = |batch: RetrievedBatch| {
-            for (pair, count) in batch.pairs.iter().zip(tuple::values(&batch.values).unwrap()) {
-                let earlier = result.counts[*pair as usize].replace(count.as_i64().unwrap());
-                assert_eq!(earlier, None, "each pair is answered once");
-            }
-            ready(Ok(()))
-        };
-        finish(retrieval.fold(&Horizons::default(), take))?;
-        if !retrieval.begin_next_pass() {
-            return Ok(result);
-        }
+    let scan = finish(retrieval.add_reads())?.compile(&view)?;
+    let mut page = RetrievalPage::default();
+    for row in &rows {
+        scan.add(&view, &mut page, row, &StepBudget::for_row())?;
     }
+    let page_bytes = page.bytes();
+    finish(retrieval.add_page(page))?;
+
+    let mut counts = vec![None; pairs.len()];
+    let take = |batch: RetrievedBatch| {
+        for (pair, count) in batch.pairs.iter().zip(tuple::values(&batch.values).unwrap()) {
+            let earlier = counts[*pair as usize].replace(count.as_i64().unwrap());
+            assert_eq!(earlier, None, "each pair is answered once");
+        }
+        ready(Ok(()))
+    };
+    finish(retrieval.fold(&Horizons::default(), take))?;
+
+    let spilled_bytes = file.lock().unwrap().len();
+    Ok(Retrieved { counts, spilled_bytes, page_bytes })
 }
 
 /// So many pairs of all cards at the times of their payments, and the number of earlier payments of each.
@@ -75,26 +98,26 @@ fn pairs(count: usize) -> (Vec<(char, i64)>, Vec<Option<i64>>) {
 }
 
 #[test]
-fn a_small_budget_takes_more_passes_and_gives_the_same_values() {
+fn a_small_budget_spills_and_gives_the_same_values() {
     let map = paid();
     let (pairs, expected) = pairs(130);
 
     let at_once = retrieve(&map, &pairs, usize::MAX, usize::MAX).unwrap();
-    assert_eq!((&at_once.counts, at_once.passes), (&expected, 1));
+    assert_eq!((&at_once.counts, at_once.spilled_bytes), (&expected, 0));
 
-    let in_passes = retrieve(&map, &pairs, 4 << 10, usize::MAX).unwrap();
-    assert_eq!(in_passes.counts, expected);
-    assert!(in_passes.passes > 3);
+    let spilled = retrieve(&map, &pairs, 4 << 10, usize::MAX).unwrap();
+    assert_eq!(spilled.counts, expected);
+    assert!(spilled.spilled_bytes > 4 << 10);
 }
 
 #[test]
-fn a_node_that_is_short_of_memory_takes_more_passes_or_fails() {
+fn a_node_that_is_short_of_memory_spills_or_fails() {
     let map = paid();
     let (pairs, expected) = pairs(20_000);
 
     let retrieved = retrieve(&map, &pairs, usize::MAX, 1 << 20).unwrap();
     assert_eq!(retrieved.counts, expected);
-    assert!(retrieved.passes > 1);
+    assert!(retrieved.spilled_bytes > 0);
 
     assert_eq!(retrieve(&map, &pairs, usize::MAX, 1 << 10).err(), Some(Error::invalid("full")));
 }
