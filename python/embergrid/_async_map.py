@@ -423,13 +423,47 @@ class AsyncMap:
         """See `Map.size`."""
         return await self._session.run((await self._open()).size())
 
-    async def query(self, where: str = "", *, parameters: Parameters = None, limit: int | None = None) -> Rows:
+    async def query(
+        self,
+        where: str = "",
+        *,
+        parameters: Parameters = None,
+        limit: int | None = None,
+        archive: bool = False,
+        recompute: bool = False,
+    ) -> Rows:
         """See `Map.query`."""
         if limit is not None and limit < 0:
             raise InvalidError(f"limit={limit} is negative", "leave it out for all rows")
+        if recompute and not archive:
+            raise InvalidError("`recompute` applies only to the rows of an archive", "add `archive=True`")
+
+        if archive:
+            with _progress.shown(f"reading the archive of `{self.name}`") as progress:
+                rows = await self._start_archive(where, parameters, limit, recompute, progress)
+                tables = []
+                while (table := await self._next_archived(rows)) is not None:
+                    tables.append(table)
+            return Rows(pa.concat_tables(tables)) if tables else await self.query(limit=0)
+
         call = (await self._open()).query(bind(where, parameters, self._timezone), limit)
         with _progress.shown(f"reading `{self.name}`"):
             return Rows(to_table(await self._session.run(call)))
+
+    async def _has_archive(self) -> bool:
+        native = await self._open()
+        await self._session.run(native.refresh())
+        return native.has_archive()
+
+    async def _start_archive(
+        self, where: str, parameters: Parameters, limit: int | None, recompute: bool, progress: _native.Progress
+    ) -> _native.ArchivedRows:
+        condition = bind(where, parameters, self._timezone)
+        return await self._session.run((await self._open()).query_archive(condition, limit, recompute, progress))
+
+    async def _next_archived(self, rows: _native.ArchivedRows) -> pa.Table | None:
+        columns = await self._session.run(rows.next_columns())
+        return None if columns is None else to_table(columns)
 
     async def subscribe(
         self,

@@ -372,7 +372,7 @@ class Grid(Administration):
         """
         return Query(self._grid.sql(statement, parameters, lookups=lookups, timezone=timezone, **values))
 
-    def duckdb(self, connection: Any = None) -> Any:
+    def duckdb(self, connection: Any = None, *, archive: bool = True) -> Any:
         """A DuckDB connection in which each map that the user may read is a table, for joins, subqueries and windows.
 
         A query reads the current rows. Embergrid sends only the columns that the query needs, and applies filters that
@@ -380,6 +380,8 @@ class Grid(Administration):
 
         Args:
             connection: A connection or a cursor of your own, which gets the maps as temporary views and is returned.
+            archive: Whether the table of a map with an archive has its whole history, with the latest labels. Each scan
+                of that table reads the archive. With `False`, it has only the rows in memory.
 
         Raises:
             ImportError: DuckDB 2.0 is not installed. The extra `duckdb` has it.
@@ -391,7 +393,7 @@ class Grid(Administration):
         """
         from ._duckdb import register_maps
 
-        return register_maps(self, connection)
+        return register_maps(self, connection, archive)
 
     def map(self, name: str, *, timezone: Zone = None) -> Map:
         """Opens a map, or raises `NotFoundError`. `timezone` is the zone of naive times in rows and parameters."""

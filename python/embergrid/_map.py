@@ -616,14 +616,27 @@ class Map:
         """The number of rows."""
         return complete(self._rows.size())
 
-    def query(self, where: str = "", *, parameters: Parameters = None, limit: int | None = None) -> Rows:
+    def query(
+        self,
+        where: str = "",
+        *,
+        parameters: Parameters = None,
+        limit: int | None = None,
+        archive: bool = False,
+        recompute: bool = False,
+    ) -> Rows:
         """The rows that satisfy an SQL condition; all rows without one.
+
+        Args:
+            archive: Reads the whole history of a map with an archive, with the latest labels, in place of the rows in
+                memory. The features that archived rows lack are computed.
+            recompute: With `archive`, computes all windows again by event time. No stored row changes.
 
         Example::
 
             payments.query("fraud > :limit AND country IN (:of)", parameters={"limit": 0.9, "of": ["DE"]}).to_pandas()
         """
-        return complete(self._rows.query(where, parameters=parameters, limit=limit))
+        return complete(self._rows.query(where, parameters=parameters, limit=limit, archive=archive, recompute=recompute))
 
     def subscribe(
         self,

@@ -39,7 +39,9 @@ pub(crate) async fn run(
 /// Polls a job until it has ended or is paused.
 pub(crate) async fn wait(client: &Client, mut job: Job, progress: &Progress) -> Result<Job> {
     loop {
-        progress.report(Step { job: Some(job.job), done: job.done, total: job.total });
+        // A job finishes no partition while it reads an archive, so the step shows that scan meanwhile.
+        let done = job.archived_read.or(job.done);
+        progress.report(Step { job: Some(job.job), done, total: job.archived_total.or(job.total) });
         if job.state != JobState::Running {
             return Ok(job);
         }

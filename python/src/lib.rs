@@ -4,6 +4,7 @@
 //! thread of this module ever attaches to the interpreter, so none can outlive it or an event loop.
 //! `embergrid/_native.pyi` has the signatures.
 
+mod archive;
 mod backfill;
 
 mod bulk;
@@ -33,6 +34,7 @@ use pyo3::prelude::*;
 mod _native {
     #[pymodule_export]
     use super::{
+        archive::ArchivedRows,
         client::{Client, connect},
         inference::{array_kind, column_kind, feature_kind},
         keys::intended_key,

@@ -9,8 +9,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use embergrid_base::row::{Builder, label::time_columns, with_affinity};
 use embergrid_client::{
-    Condition, Description, Error, Invocation, Key, Kind, Put, PutOptions, Result, RetrieveOptions, Row,
-    RowRef, RowVersion, Scalar, Score, Subscribe, TimeUnit, Timestamp, UpdateJobOptions, resource::Json,
+    ArchiveOptions, Condition, Description, Error, Invocation, Key, Kind, OnProgress, Put, PutOptions,
+    Result, RetrieveOptions, Row, RowRef, RowVersion, Scalar, Score, Subscribe, TimeUnit, Timestamp,
+    UpdateJobOptions, resource::Json,
 };
 use pyo3::{
     IntoPyObjectExt,
@@ -19,6 +20,7 @@ use pyo3::{
 };
 
 use crate::{
+    archive::ArchivedRows,
     backfill,
     bulk::{self, Keys, LoadArguments},
     columns::{InputColumn, OutputColumn, in_column},
@@ -27,7 +29,7 @@ use crate::{
     lineage::{self, Provenance},
     parameters::Sql,
     processor::{by_key, invoked, job_json},
-    progress::Progress,
+    progress::{Progress, Step},
     retrieval::{PairColumns, retrieve},
     runtime::{Call, ForkSafe},
     subscription::Subscription,
@@ -176,7 +178,7 @@ impl Map {
         time_unit: PyTimeUnit,
     ) -> Call {
         let map = self.map.clone();
-        let options = RetrieveOptions { entity, features, history };
+        let options = RetrieveOptions { entity, features, history, on_progress: None };
         Call::new(async move { retrieve(&map, frame, &options, time_unit.0).await })
     }
 
@@ -311,6 +313,32 @@ impl Map {
     fn unscored(&self, binding: String) -> Call {
         let map = self.map.clone();
         Call::new(async move { map.unscored(&binding).await })
+    }
+
+    fn has_archive(&self) -> bool {
+        self.map.description().has_archive
+    }
+
+    /// Starts a query of all events in the map's archive.
+    fn query_archive(
+        &self,
+        predicate: &Sql,
+        limit: Option<u64>,
+        recompute: bool,
+        progress: &Progress,
+    ) -> Call {
+        let map = self.map.clone();
+        let predicate = predicate.to_sdk();
+        let progress = progress.share();
+        let report =
+            move |done, total| progress.report(Step { job: None, done: Some(done), total: Some(total) });
+        Call::new(async move {
+            // Each batch gets its columns from the description, so that must know all bindings from the
+            // start.
+            map.refresh().await?;
+            let rows = map.query_archive(predicate, &ArchiveOptions { limit, recompute }).await?;
+            Ok(ArchivedRows::new(map, rows.on_progress(OnProgress::new(report))))
+        })
     }
 
     fn query(&self, predicate: &Sql, limit: Option<u64>) -> Call {
@@ -474,7 +502,7 @@ fn same_key(key: &Key, repeated: Scalar<'_>) -> Result<()> {
 /// Turns the result of a query into the columns of a data frame: the key; the map's columns, or `__value` for
 /// a plain map; `__affinity`, if a key has an affinity (the value that selects its partition) that is not a
 /// column; and the lineage of the scores, which names the model version behind them.
-fn table(map: &Description, rows: &[(Key, Row)]) -> Result<Vec<OutputColumn>> {
+pub(crate) fn table(map: &Description, rows: &[(Key, Row)]) -> Result<Vec<OutputColumn>> {
     let keys = || rows.iter().map(|(key, _)| key);
     let provenances: Vec<_> = rows.iter().map(|(_, row)| Provenance::of_row(row)).collect();
     let key_name = map.key_name.as_deref().unwrap_or("__key");

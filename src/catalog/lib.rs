@@ -104,7 +104,8 @@ pub use connector::{
     placement::ConnectorSupport,
 };
 pub use job::{
-    Erasure, Job, JobChange, JobPart, JobStage, JobTally, JobTask, NewJob, RowUpdate, UpdateMode,
+    Erasure, Job, JobChange, JobPart, JobStage, JobTally, JobTask, NewJob, RowUpdate, ScanProgress,
+    UpdateMode,
     rebuild_scope::RebuildScope,
     restored::{RestoredProgress, SavedPosition},
     verification::{FeatureFindings, Findings},

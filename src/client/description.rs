@@ -43,6 +43,8 @@ pub struct Description {
     /// Whether writes read windows of other entities, or other maps. If so, rows that are loaded as history
     /// need a backfill.
     pub has_context: bool,
+    /// Whether it has an archive, which keeps its events after they have left memory.
+    pub has_archive: bool,
     /// Whether a backfill was replaying its rows when it was described.
     pub(super) is_replaying: bool,
     /// The labels and their times, by their index in the schema.
@@ -86,6 +88,7 @@ impl Description {
             lateness: wire.lateness_ms.map(Duration::from_millis),
             labels: wire.labels,
             has_context: wire.has_context,
+            has_archive: wire.has_archive,
             is_replaying: wire.is_replaying,
             history_columns: indices(&wire.history_columns),
             window_times: indices(&wire.window_times),

@@ -117,7 +117,7 @@ pub use parameterized::Sql;
 pub use predict::{Output, Prediction, Values};
 pub use processor::{Invocation, Invoked, UpdateJobOptions};
 pub use put_options::{Condition, PutOptions};
-pub use read::Rows;
+pub use read::{ArchiveOptions, OnProgress, Rows};
 pub use remove_where::Removal;
 pub use retrieval::RetrieveOptions;
 pub use row::{Lineage, Row};

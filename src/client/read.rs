@@ -1,7 +1,7 @@
 //! The reads of a map. `get` and its variants are operations of the client's session, which sends each to the
 //! node that owns its key. `size` and `query` concern all partitions, and are gRPC calls to any one node.
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, fmt, sync::Arc};
 
 use embergrid_types::{Error, Key, Result};
 use serde::de::DeserializeOwned;
@@ -107,7 +107,22 @@ impl Map {
     /// # Ok(()) }
     /// ```
     pub async fn query(&self, predicate: impl Into<Sql>, limit: Option<u64>) -> Result<Rows> {
-        let predicate = predicate.into();
+        self.select(predicate.into(), limit, v1::QueryRequest::default()).await
+    }
+
+    /// Like [`query`](Self::query), for the whole history of a map with an archive: all its events, with
+    /// their latest labels, in no order. The node computes the features that archived rows lack, so it may
+    /// read the whole archive before the first row arrives. [`Rows::on_progress`] shows how far it has come.
+    ///
+    /// # Errors
+    /// `invalid` if the map has no archive, or a file of it is damaged or missing.
+    pub async fn query_archive(&self, predicate: impl Into<Sql>, options: &ArchiveOptions) -> Result<Rows> {
+        let request = v1::QueryRequest { archive: true, recompute: options.recompute, ..Default::default() };
+        self.select(predicate.into(), options.limit, request).await
+    }
+
+    /// Starts a query that has the other options of `request`.
+    async fn select(&self, predicate: Sql, limit: Option<u64>, request: v1::QueryRequest) -> Result<Rows> {
         let request = v1::QueryRequest {
             map: self.name(),
             r#where: predicate.text,
@@ -116,12 +131,12 @@ impl Map {
             // predicate.
             limit: limit.map_or(0, |limit| limit.max(1)),
             packed: true,
-            ..Default::default()
+            ..request
         };
 
         let replies = self.open_query(request).await?;
         let replies = (limit != Some(0)).then_some(replies);
-        Ok(Rows { map: self.clone(), replies, ready: VecDeque::new() })
+        Ok(Rows { map: self.clone(), replies, ready: VecDeque::new(), on_progress: None })
     }
 
     /// Selects the rows that are about to be removed.
@@ -134,7 +149,12 @@ impl Map {
             for_removal: true,
             ..Default::default()
         };
-        Ok(Rows { map: self.clone(), replies: Some(self.open_query(request).await?), ready: VecDeque::new() })
+        Ok(Rows {
+            map: self.clone(),
+            replies: Some(self.open_query(request).await?),
+            ready: VecDeque::new(),
+            on_progress: None,
+        })
     }
 
     /// Calls `take` with the key of every row.
@@ -159,6 +179,40 @@ impl Map {
     }
 }
 
+/// The options of [`Map::query_archive`].
+#[derive(Clone, Debug, Default)]
+pub struct ArchiveOptions {
+    /// The maximum number of rows.
+    pub limit: Option<u64>,
+    /// Computes all windows again, by event time, in place of the values that the rows were served.
+    pub recompute: bool,
+}
+
+/// A function that is called while a node reads an archive: with the number of rows that it has read, and
+/// about how many it reads in all.
+#[derive(Clone)]
+pub struct OnProgress(Arc<dyn Fn(u64, u64) + Send + Sync>);
+
+impl OnProgress {
+    /// Wraps the function.
+    pub fn new(function: impl Fn(u64, u64) + Send + Sync + 'static) -> Self {
+        OnProgress(Arc::new(function))
+    }
+
+    /// Calls the function, if there is one, with the progress in a reply, if that has any.
+    pub(super) fn report(function: Option<&Self>, progress: Option<v1::ArchiveProgress>) {
+        if let (Some(OnProgress(function)), Some(progress)) = (function, progress) {
+            function(progress.read, progress.total);
+        }
+    }
+}
+
+impl fmt::Debug for OnProgress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("OnProgress")
+    }
+}
+
 /// The rows of a query, as they arrive.
 #[derive(Debug)]
 pub struct Rows {
@@ -166,9 +220,15 @@ pub struct Rows {
     /// `None` for a limit of 0.
     replies: Option<Streaming<v1::QueryReply>>,
     ready: VecDeque<v1::KeyedRow>,
+    on_progress: Option<OnProgress>,
 }
 
 impl Rows {
+    /// Reports the progress of a query that reads an archive, from within [`next`](Self::next).
+    pub fn on_progress(self, on_progress: OnProgress) -> Self {
+        Rows { on_progress: Some(on_progress), ..self }
+    }
+
     /// The next row; `None` after the last.
     pub async fn next(&mut self) -> Result<Option<(Key, Row)>> {
         loop {
@@ -181,7 +241,10 @@ impl Rows {
 
             let Some(replies) = &mut self.replies else { return Ok(None) };
             match replies.message().await.map_err(from_status)? {
-                Some(reply) => self.ready = reply.rows.into(),
+                Some(reply) => {
+                    OnProgress::report(self.on_progress.as_ref(), reply.progress);
+                    self.ready = reply.rows.into();
+                }
                 None => return Ok(None),
             }
         }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use embergrid_types::Result;
 
-use super::{Map, channel, unary::is_broken};
+use super::{Map, OnProgress, channel, unary::is_broken};
 use crate::wire::{Pairs, RetrievalPart, Retrieved, from_status, v1};
 
 /// How often a request is sent if the node that computes it fails meanwhile.
@@ -21,6 +21,8 @@ pub struct RetrieveOptions {
     pub features: Vec<String>,
     /// Treats each event and label as known at its stated time, and not when it arrived.
     pub history: bool,
+    /// Reports the progress while the node reads the map's archive, if it has one.
+    pub on_progress: Option<OnProgress>,
 }
 
 impl Map {
@@ -60,7 +62,7 @@ impl Map {
 
         let (parts, mut retrieved) = pairs.into_parts(&template);
         for RetrievalPart { indices, request } in parts {
-            for reply in self.retrieve_part(&request).await? {
+            for reply in self.retrieve_part(&request, options.on_progress.as_ref()).await? {
                 retrieved.add(&indices, &reply)?;
             }
         }
@@ -71,6 +73,7 @@ impl Map {
     async fn retrieve_part(
         &self,
         request: &v1::RetrieveFeaturesRequest,
+        on_progress: Option<&OnProgress>,
     ) -> Result<Vec<v1::RetrieveFeaturesReply>> {
         let mut attempts = 1;
         loop {
@@ -83,7 +86,10 @@ impl Map {
             let mut replies = Vec::new();
             let status = loop {
                 match stream.message().await {
-                    Ok(Some(reply)) => replies.push(reply),
+                    Ok(Some(reply)) => {
+                        OnProgress::report(on_progress, reply.progress);
+                        replies.push(reply);
+                    }
                     Ok(None) => return Ok(replies),
                     Err(status) => break status,
                 }

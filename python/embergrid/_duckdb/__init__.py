@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from .._grid import Grid
 
 
-def register_maps(grid: Grid, connection: Any) -> Any:
+def register_maps(grid: Grid, connection: Any, archive: bool) -> Any:
     """Creates a temporary view of each map that the user may read, in a connection or else in a new one."""
     if connection is None:
         connection = duckdb.connect()
@@ -36,7 +36,7 @@ def register_maps(grid: Grid, connection: Any) -> Any:
     for name in [name for name in names if name not in left_out]:
         # The map or the grant may be gone by now.
         with suppress(NotFoundError, DeniedError):
-            table = Table(grid, name)
+            table = Table(grid, name, archive)
             if twins := _twins(table.column_names):
                 _warn_of_twins(f"the map `{name}` is left out for its columns {listed(twins)}")
             else:

@@ -8,7 +8,8 @@ import pyarrow.compute as pc
 from duckdb._sources import ArrowScanSource
 from duckdb._sources.nodes import Node
 
-from .. import _gevent
+from .. import _gevent, _native
+from .._session import complete
 from .._sql import conform
 from .condition import Condition, can_push, quote
 
@@ -17,7 +18,8 @@ if TYPE_CHECKING:
 
 
 class Table(ArrowScanSource):  # type: ignore[misc]
-    """Each scan is a `SELECT` of its own, so a query may read the table several times.
+    """Each scan is a `SELECT` of its own, so a query may read the table several times. With `archive`, each
+    scan of a map that has one is a query of that archive instead.
 
     NaN arrives as NULL, which is what the grid's conditions take it for. DuckDB would sort it above all numbers, and
     a condition would then keep other rows in DuckDB than in the grid.
@@ -25,10 +27,11 @@ class Table(ArrowScanSource):  # type: ignore[misc]
 
     schema_is_stable = True
 
-    def __init__(self, grid: Grid, name: str) -> None:
+    def __init__(self, grid: Grid, name: str, archive: bool) -> None:
         super().__init__(grid)
         self._grid = grid
         self._map = grid.map(name)
+        self._reads_archive = archive and complete(self._map._rows._has_archive())
         self._schema = grid.sql(f"SELECT * FROM {quote(name)}").schema
 
     @property
@@ -63,13 +66,25 @@ class Table(ArrowScanSource):  # type: ignore[misc]
             yield pa.RecordBatch.from_arrays([*batch.columns, *nulls], schema=self._schema)
 
     def _batches(self, schema: pa.Schema, condition: Condition) -> Iterator[pa.RecordBatch]:
+        batches = self._archived(condition) if self._reads_archive else self._selected(schema, condition)
+        for batch in batches:
+            yield pa.RecordBatch.from_arrays([*map(_nan_as_null, conform(batch, schema).columns)], schema=schema)
+
+    def _selected(self, schema: pa.Schema, condition: Condition) -> Iterator[pa.RecordBatch]:
         # The names of a wide map may not fit a statement.
         selected = "*" if len(schema) == len(self._schema) else ", ".join(map(quote, schema.names))
         statement = f"SELECT {selected} FROM {quote(self._map.name)}"
         if condition.text:
             statement += f" WHERE {condition.text}"
-        for batch in self._grid.sql(statement, condition.parameters).batches():
-            yield pa.RecordBatch.from_arrays([*map(_nan_as_null, conform(batch, schema).columns)], schema=schema)
+        return self._grid.sql(statement, condition.parameters).batches()
+
+    def _archived(self, condition: Condition) -> Iterator[pa.RecordBatch]:
+        """The matching events of the whole history, with all their columns."""
+        async_map = self._map._rows
+        start = async_map._start_archive(condition.text, condition.parameters, None, False, _native.Progress())
+        rows = complete(start)
+        while (table := complete(async_map._next_archived(rows))) is not None:
+            yield from table.to_batches()
 
 
 def _nan_as_null(column: pa.Array) -> pa.Array:

@@ -94,6 +94,13 @@ pub struct Job {
     /// value until a rebuild. Absent if there are none, and without the grant `read`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub uncounted_rows: Option<u64>,
+    /// The archived rows that its nodes have read in the scans that they have under way. Absent while there
+    /// is no such scan, and without the grant `read`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub archived_read: Option<u64>,
+    /// About how many rows those scans read in all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub archived_total: Option<u64>,
     /// Running time, excluding pauses.
     pub seconds: f64,
     /// The reason for the state `failed`, the error that has paused or stalls it, the source that a backfill

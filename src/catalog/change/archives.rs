@@ -66,6 +66,14 @@ pub(super) fn check_change(catalog: &Catalog, map: &Map, file: &MapFile, force: 
             .hint("wait for the job, or cancel it"));
     }
 
+    // A backfill that was cancelled may have marked rows as having sent their events, and has left it to its
+    // next stage to read those from the archive. Without the archive, they would never be counted.
+    let awaits_backfill = map.schema().is_some_and(|schema| map.enrichment.awaits_backfill(schema));
+    if file.archive.is_none() && awaits_backfill {
+        return Err(Error::conflict("the archive cannot be removed while features await their backfill")
+            .hint(format!("run `embergrid job backfill {}` first, or retire those features", map.name)));
+    }
+
     if let Some(present) = present
         && !force
     {

@@ -5,7 +5,11 @@
 //! on the kind. The number of jobs is limited, and old ones are removed. `jobs` handles everything after the
 //! start.
 
-use std::{collections::BTreeSet, mem::discriminant, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem::discriminant,
+    sync::Arc,
+};
 
 use embergrid_api::report::job::JobState;
 use embergrid_definitions::{expr::is_same_sql, rolling::Horizons};
@@ -158,6 +162,7 @@ fn add(catalog: &mut Catalog, new: NewJob, stages: &[JobStage], binding: Option<
         round: 0,
         generations: jobs::sum_of_generations(catalog),
         finished: BTreeSet::new(),
+        scans: BTreeMap::new(),
         ran_ms: 0,
         since: Some(new.at),
     };
@@ -366,12 +371,21 @@ fn start_backfill(
         ))
         .hint("add them to its spec, and run `embergrid apply`"));
     }
-    let stages: &[_] = if replays { &[JobStage::Seed, JobStage::Replay] } else { &[JobStage::Seed] };
+
+    // Archived rows cannot send their events to added windows of other entities, so those are rebuilt.
+    let mut stages = vec![JobStage::Seed];
+    if map.archive.is_some() && map.schema().is_some_and(|schema| map.enrichment.awaits_backfill(schema)) {
+        stages.push(JobStage::SeedContext);
+    }
+    if replays {
+        stages.push(JobStage::Replay);
+    }
 
     if let Some(job) = &earlier {
         // Features that are requested by name may have been retired and added again since the earlier job
         // began, so they need a job of their own.
-        let is_covered = requested.is_empty() && job.stages == stages && job.recomputes() == recompute;
+        let has_stages = stages.iter().all(|stage| job.stages.contains(stage));
+        let is_covered = requested.is_empty() && has_stages && job.recomputes() == recompute;
         if is_covered && !has_context && !recompute {
             // Without context, rows that were loaded meanwhile need no replay.
             return jobs::answer(job.id, job.state);
@@ -388,7 +402,7 @@ fn start_backfill(
     }
 
     let started =
-        add(catalog, NewJob { task: JobTask::Backfill { features, recompute }, ..new }, stages, None)?;
+        add(catalog, NewJob { task: JobTask::Backfill { features, recompute }, ..new }, &stages, None)?;
     let earlier = earlier.map(|job| job.id);
     jobs::fail(catalog, |job| Some(job.id) == earlier, "a later backfill has taken over");
     Ok(started)

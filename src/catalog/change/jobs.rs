@@ -15,13 +15,16 @@ use std::sync::Arc;
 
 use embergrid_api::report::job::JobState;
 use embergrid_definitions::rolling::Horizons;
-use embergrid_types::{Error, JobId, MapId, Result, SchemaId, Timestamp};
+use embergrid_types::{Error, JobId, MapId, NodeId, Result, SchemaId, Timestamp};
 
 use super::Change;
 use crate::{
     access::user::UserId,
     command::Response,
-    job::{Job, JobChange, JobPart, JobStage, JobTally, JobTask, RowUpdate, restored::RestoredProgress},
+    job::{
+        Job, JobChange, JobPart, JobStage, JobTally, JobTask, RowUpdate, ScanProgress,
+        restored::RestoredProgress,
+    },
     state::Catalog,
 };
 
@@ -63,6 +66,7 @@ pub(super) fn next_round(job: &mut Job) {
     // No partition counts the rows that an update had visited before a restore.
     job.tally = job.restored.tally();
     job.finished.clear();
+    job.scans.clear();
 }
 
 /// The jobs that have not ended, including paused ones.
@@ -77,7 +81,28 @@ pub(super) fn change(catalog: &mut Catalog, id: JobId, change: &JobChange, at: T
         JobChange::Resume(by) => resume(catalog, id, at, *by),
         JobChange::Cancel(tally) => cancel(catalog, id, *tally, at),
         JobChange::Progress(round, parts) => progress(catalog, id, *round, parts, at),
+        JobChange::Scan(round, node, progress) => note_scan(catalog, id, *round, *node, *progress),
     }
+}
+
+/// Records how far a node has come with a scan of an archive, or forgets a scan that has ended.
+fn note_scan(
+    catalog: &mut Catalog,
+    id: JobId,
+    round: u32,
+    node: NodeId,
+    progress: Option<ScanProgress>,
+) -> Change {
+    let job = catalog.job(id)?;
+    let state = job.state;
+    if state == JobState::Running && job.round == round {
+        let job = job_mut(catalog, id)?;
+        match progress {
+            Some(progress) => job.scans.insert(node, progress),
+            None => job.scans.remove(&node),
+        };
+    }
+    answer(id, state)
 }
 
 /// Pauses a job. `reason` is the error that has stopped it, if any. Of several errors, the first is kept.
@@ -214,11 +239,12 @@ fn progress(catalog: &mut Catalog, id: JobId, round: u32, parts: &[JobPart], at:
     // Find out whether the partitions must learn of the change through a new catalog version.
     let state = job.state;
     let has_next_stage_begun = job.stage != stage;
+    let is_seeding = |stage| matches!(stage, JobStage::Seed | JobStage::SeedContext);
     let must_cut_over = if job.erasure().is_some() && has_next_stage_begun {
         super::erasures::end_stage(catalog, id, stage, tally, at)?
     } else if job.is_update() && state.is_over() {
         true
-    } else if stage == JobStage::Seed && has_next_stage_begun {
+    } else if is_seeding(stage) && !is_seeding(job.stage) {
         let horizons = job.horizons.clone();
         make_ready(catalog, map, level, &horizons)
     } else {
@@ -329,6 +355,7 @@ fn enter(job: &mut Job, state: JobState, at: Timestamp) {
     job.since = (state == JobState::Running).then_some(at);
     job.state = state;
     job.pause_reason = None;
+    job.scans.clear();
 
     if state.is_over() {
         job.finished.clear();

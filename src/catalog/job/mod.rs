@@ -20,13 +20,16 @@ pub(crate) mod rebuild_scope;
 pub(crate) mod restored;
 pub(crate) mod verification;
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use embergrid_api::report::{comparison::ChangedRow, erasure::ErasureCounts, job::JobState};
 use embergrid_base::row::rolling_file::Finite;
 use embergrid_definitions::{erasure::Subjects, rolling::Horizons};
 use embergrid_types::{
-    BindingId, CatalogVersion, Error, JobId, Key, MapId, PartitionId, SchemaId, Timestamp,
+    BindingId, CatalogVersion, Error, JobId, Key, MapId, NodeId, PartitionId, SchemaId, Timestamp,
 };
 use serde::{Deserialize, Serialize};
 
@@ -77,6 +80,17 @@ pub enum JobChange {
     Cancel(Option<JobTally>),
     /// Reports the partitions that it has finished in a [round](Job::round).
     Progress(u32, Vec<JobPart>),
+    /// Reports how far a node has come with its scan of an archive in a round, or that the scan has ended.
+    Scan(u32, NodeId, Option<ScanProgress>),
+}
+
+/// The progress of a scan of an archive.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ScanProgress {
+    /// The number of rows that it has read.
+    pub read: u64,
+    /// About how many it reads in all.
+    pub total: u64,
 }
 
 /// A computation that works through the stored rows of a map in stages, at the primaries (protocol rule 90).
@@ -97,7 +111,8 @@ pub struct Job {
     /// The definition of the binding that it works under, if any. It fails when that is replaced.
     pub binding: Option<BindingId>,
     /// The map's [level](crate::map::Map::level), the schema of its last added column, when the job was
-    /// started. The features that were added up to that level are ready after the stage [`JobStage::Seed`].
+    /// started. The features that were added up to that level are ready after the stage [`JobStage::Seed`],
+    /// or after [`JobStage::SeedContext`] if the job has that.
     pub level: SchemaId,
     /// The job's stages, in order.
     pub stages: Vec<JobStage>,
@@ -148,6 +163,8 @@ pub struct Job {
     pub(crate) generations: u32,
     /// The partitions that are finished in this round. Cleared when the job ends.
     pub(crate) finished: BTreeSet<PartitionId>,
+    /// The scans of archives that its nodes have under way.
+    pub(crate) scans: BTreeMap<NodeId, ScanProgress>,
     /// Its running time up to the last pause, in milliseconds.
     pub(crate) ran_ms: u64,
     /// The time at which it was last started or resumed; none while it does not run.
@@ -268,6 +285,8 @@ pub enum JobStage {
     RebuildRolling,
     /// Each partition sends its old events to the live window states of the added features.
     Seed,
+    /// Each node rebuilds the added series of sections from the map's archive.
+    SeedContext,
     /// Each node computes the context of its rows from the events of all partitions.
     Replay,
     /// Each partition repacks its rows.
@@ -294,6 +313,7 @@ impl JobStage {
         matches!(
             self,
             Self::Seed
+                | Self::SeedContext
                 | Self::Replay
                 | Self::RebuildContext
                 | Self::RebuildRolling
@@ -302,11 +322,16 @@ impl JobStage {
         )
     }
 
-    /// Whether one pass covers all partitions of a node together, because it has to contact all other nodes.
-    pub fn spans_node(self) -> bool {
+    /// Whether one pass covers all partitions of a node together, because it has to contact all other nodes,
+    /// or to read the archive of the job's map.
+    pub fn spans_node(self, has_archive: bool) -> bool {
+        if matches!(self, JobStage::Seed | JobStage::RebuildRolling) {
+            return has_archive;
+        }
         matches!(
             self,
             JobStage::Replay
+                | JobStage::SeedContext
                 | JobStage::RebuildContext
                 | JobStage::Purge
                 | JobStage::Backtest
@@ -321,7 +346,7 @@ impl JobStage {
             JobStage::Score => "score",
             JobStage::Update => "update",
             JobStage::Backtest => "backtest",
-            JobStage::RebuildContext => "context",
+            JobStage::RebuildContext | JobStage::SeedContext => "context",
             JobStage::RebuildRolling => "rolling",
             JobStage::Seed => "seed",
             JobStage::Replay => "replay",
@@ -508,6 +533,15 @@ impl Job {
         self.rows.saturating_sub(self.tally.passed).saturating_sub(self.tally.kept).max(seen)
     }
 
+    /// The sum of the scans of archives that it has under way, if there are any.
+    pub fn scan(&self) -> Option<ScanProgress> {
+        let add = |one: ScanProgress, other: ScanProgress| ScanProgress {
+            read: one.read.saturating_add(other.read),
+            total: one.total.saturating_add(other.total),
+        };
+        self.scans.values().copied().reduce(add)
+    }
+
     /// The number of rejected rows. All stages visit the same rows, so it is the largest of their counts.
     pub fn rejected(&self) -> u64 {
         self.tally.rejected.max(self.rejected_earlier)
@@ -553,6 +587,11 @@ impl std::ops::AddAssign for JobTally {
 }
 
 impl Catalog {
+    /// Whether one pass of a job [covers all partitions of a node](JobStage::spans_node).
+    pub fn spans_node(&self, job: &Job) -> bool {
+        job.stage.spans_node(self.map_by_id(job.map).is_some_and(|map| map.archive.is_some()))
+    }
+
     /// Whether a backfill of the map is in its replay.
     pub fn is_replaying(&self, map: MapId) -> bool {
         self.jobs().any(|job| job.map == map && !job.state.is_over() && job.stage == JobStage::Replay)

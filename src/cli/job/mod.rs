@@ -126,6 +126,10 @@ pub(super) fn text(job: &report::Job) -> String {
         }
         _ => String::new(),
     };
+    let scan = match (job.archived_read, job.archived_total) {
+        (Some(read), Some(total)) => format!(", {} of {} archived rows read", count(read), count(total)),
+        _ => String::new(),
+    };
     let kept = match job.kept_for_decisions {
         None => String::new(),
         Some(rows) => {
@@ -146,7 +150,7 @@ pub(super) fn text(job: &report::Job) -> String {
     }
 
     format!(
-        "job {}{users} {task}: {}{stage}{reason}{counts}{kept}{uncounted}, in {}",
+        "job {}{users} {task}: {}{stage}{reason}{counts}{scan}{kept}{uncounted}, in {}",
         job.job,
         job.state,
         duration(job.seconds)

@@ -92,8 +92,10 @@ pub(crate) async fn follow(
             progress.suspend(|| env.output.note(format_args!("the job is held up: {reason}")));
             reported = Some(reason.clone());
         }
-        progress.set_length(job.total.unwrap_or(0));
-        progress.set_position(processed);
+        // A job finishes no partition while it reads an archive, so the bar shows that scan meanwhile.
+        progress.set_prefix(if job.archived_total.is_some() { "archived rows" } else { "rows" });
+        progress.set_length(job.archived_total.or(job.total).unwrap_or(0));
+        progress.set_position(job.archived_read.unwrap_or(processed));
         let note =
             if job.state == JobState::Paused { "paused" } else { job.stage.as_deref().unwrap_or_default() };
         progress.set_message(note.to_owned());

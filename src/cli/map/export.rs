@@ -5,13 +5,15 @@
 use std::{
     io::{self, BufWriter, IsTerminal, Write},
     path::{Path, PathBuf},
+    sync::{Arc, LazyLock},
 };
 
 use clap::Args;
 use embergrid_base::row::CREATED;
-use embergrid_client::{Cause, Description, Row, Rows, Unscored};
+use embergrid_client::{ArchiveOptions, Cause, Description, OnProgress, Row, Rows, Unscored};
 use embergrid_row_files::{ExportedMap, Exporter, Format, unwritable};
 use embergrid_types::{Error, Key, visible};
+use indicatif::ProgressBar;
 use serde::Serialize;
 use serde_json::json;
 
@@ -25,6 +27,9 @@ use crate::{
     rows::FormatArg,
 };
 
+/// The progress bar shows the number of written rows in steps of this many.
+const ROWS_PER_MESSAGE: u64 = 10_000;
+
 /// Export a map's rows and scores as CSV, JSONL or Parquet.
 ///
 /// Use the file as training data, or read it back with `map load`. Columns that begin with `__` hold
@@ -32,6 +37,9 @@ use crate::{
 ///
 /// The export is not a consistent snapshot, and omits the rows' expiry times. For a map with rolling
 /// features, the command sorts all rows in memory.
+///
+/// For a map with an archive, it exports the whole history with the latest labels, in no order. The node
+/// computes the features that archived rows lack.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  embergrid map export screening screening.csv --where \"malignant > :risk\" \
@@ -51,6 +59,12 @@ pub(super) struct Export {
     predicate: Option<String>,
     #[command(flatten)]
     params: Params,
+    /// Export only the rows in memory, although the map has an archive.
+    #[arg(long)]
+    in_memory: bool,
+    /// For a map with an archive, compute all windows again by event time. No stored row changes.
+    #[arg(long, conflicts_with = "in_memory")]
+    recompute: bool,
 }
 
 impl Export {
@@ -70,7 +84,15 @@ impl Export {
         let predicate = self.params.sql(self.predicate.as_deref().unwrap_or_default())?;
         let map = env.map(&self.map).await?;
         let exporter = Exporter::new(exported_map(&map.description())?, format)?;
-        let rows = map.query(predicate, None).await?;
+        let rows = if self.recompute || (map.description().has_archive && !self.in_memory) {
+            let options = ArchiveOptions { recompute: self.recompute, limit: None };
+            let progress = ArchiveBar::new(env);
+            let rows = map.query_archive(predicate, &options).await?.on_progress(progress.on_progress());
+            Input::Archive(rows, progress)
+        } else {
+            Input::Memory(map.query(predicate, None).await?)
+        };
+
         if is_stdout {
             write(rows, exporter, io::stdout(), io::stdout().is_terminal()).await?.note(env);
             return Ok(());
@@ -84,7 +106,7 @@ impl Export {
         Ok(env.output.answer(&object, text)?)
     }
 
-    async fn write_file(&self, rows: Rows, exporter: Exporter) -> Result<Summary> {
+    async fn write_file(&self, rows: Input, exporter: Exporter) -> Result<Summary> {
         let failed = |error| unwritable(&self.file, &error);
         let output = OutputFile::create(&self.file).map_err(failed)?;
         let writing = write(rows, exporter, output.file(), output.file().is_terminal());
@@ -122,6 +144,43 @@ pub(super) fn emit(out: &mut impl Write, bytes: &[u8], is_terminal: bool) -> io:
     }
     let line = String::from_utf8_lossy(bytes.strip_suffix(b"\n").unwrap_or(bytes));
     writeln!(out, "{}", visible(&line))
+}
+
+/// The rows of an export.
+enum Input {
+    Memory(Rows),
+    Archive(Rows, ArchiveBar),
+}
+
+/// Shows how far the node has come with reading an archive. It appears with the first report, and goes when
+/// it is dropped.
+pub(super) struct ArchiveBar(Arc<LazyLock<ProgressBar, Box<dyn FnOnce() -> ProgressBar + Send>>>);
+
+impl ArchiveBar {
+    pub(super) fn new(env: &CommandEnv) -> Self {
+        let output = env.output;
+        ArchiveBar(Arc::new(LazyLock::new(Box::new(move || output.progress(Some(0), "archived rows")))))
+    }
+
+    pub(super) fn on_progress(&self) -> OnProgress {
+        let bar = self.0.clone();
+        OnProgress::new(move |read, total| {
+            bar.set_length(total);
+            bar.set_position(read);
+        })
+    }
+
+    fn set_message(&self, message: String) {
+        self.0.set_message(message);
+    }
+}
+
+impl Drop for ArchiveBar {
+    fn drop(&mut self) {
+        if let Some(bar) = LazyLock::get(&self.0) {
+            bar.finish_and_clear();
+        }
+    }
 }
 
 /// The counts of an export.
@@ -179,13 +238,12 @@ fn encode_row(exporter: &mut Exporter, key: &Key, row: &Row) -> Result<Vec<u8>> 
 }
 
 /// Writes all rows. Those of a map with rolling features are held back and sorted by their creation, so that
-/// loading the file gives the same features.
-async fn write(
-    mut rows: Rows,
-    mut exporter: Exporter,
-    out: impl Write,
-    is_terminal: bool,
-) -> Result<Summary> {
+/// loading the file gives the same features. The rows of an archive are too many for that.
+async fn write(input: Input, mut exporter: Exporter, out: impl Write, is_terminal: bool) -> Result<Summary> {
+    let (mut rows, progress) = match input {
+        Input::Memory(rows) => (rows, None),
+        Input::Archive(rows, progress) => (rows, Some(progress)),
+    };
     let mut out = BufWriter::new(out);
     let mut emit = |bytes: Vec<u8>| emit(&mut out, &bytes, is_terminal);
 
@@ -194,9 +252,15 @@ async fn write(
     let mut events = Vec::new();
     while let Some((key, row)) = rows.next().await? {
         written.add(&row);
+        if let Some(progress) = &progress
+            && written.rows.is_multiple_of(ROWS_PER_MESSAGE)
+        {
+            progress.set_message(format!("{} written", count(written.rows)));
+        }
+
         match created(&row) {
-            Some(created) => events.push((created, key, row)),
-            None => emit(encode_row(&mut exporter, &key, &row)?)?,
+            Some(created) if progress.is_none() => events.push((created, key, row)),
+            _ => emit(encode_row(&mut exporter, &key, &row)?)?,
         }
     }
 

@@ -16,7 +16,7 @@ use embergrid_row_files::{Encoder, Format, FrameFile, unreadable, unwritable};
 use embergrid_types::{Error, Timestamp};
 use serde_json::json;
 
-use super::export::{emit, interruptible};
+use super::export::{ArchiveBar, emit, interruptible};
 use crate::{
     command_env::CommandEnv,
     failure::Result,
@@ -89,7 +89,9 @@ impl RetrievalArgs {
             None if env.output.json() => Format::Jsonl,
             None => Format::Csv,
         };
-        let input = self.open(map, entity, from, format).await?;
+        let mut input = self.open(map, entity, from, format).await?;
+        let progress = ArchiveBar::new(env);
+        input.options.on_progress = Some(progress.on_progress());
 
         let summary = match &output {
             None => input.write(io::stdout(), io::stdout().is_terminal()).await?,
@@ -102,6 +104,8 @@ impl RetrievalArgs {
                 summary
             }
         };
+
+        drop(progress);
 
         if let Some(warning) = summary.caveats.warning() {
             env.output.note(warning);
@@ -117,7 +121,8 @@ impl RetrievalArgs {
 
     /// Opens the file, and checks its columns against the features.
     async fn open(self, map: Map, entity: Option<String>, from: &Path, format: Format) -> Result<OpenFile> {
-        let options = RetrieveOptions { entity, features: self.features, history: self.history };
+        let options =
+            RetrieveOptions { entity, features: self.features, history: self.history, on_progress: None };
         let described = map.retrieve_features(Pairs::default(), &options).await?;
         let entity_column = self.entity_column.as_deref().unwrap_or(&described.entity().name);
         let time_column = self.time_column.as_deref().unwrap_or(described.time_column());

@@ -6,7 +6,7 @@
 
 use std::{pin::Pin, sync::Arc};
 
-use embergrid_catalog::JobPart;
+use embergrid_catalog::{JobPart, ScanProgress};
 use embergrid_types::{Backoff, CatalogVersion, Error, Key, MapId, Now, PartitionId, Result, SchemaId};
 use serde::{Deserialize, Serialize};
 
@@ -21,20 +21,14 @@ use crate::{
 /// The boxed future that the asynchronous methods of a [`Host`] return.
 pub type HostFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T>> + Send + 'a>>;
 
-/// The effects that a job can have. Each call is one attempt: the job retries it after a transient error.
-pub trait Host: Send + Sync {
+/// The effects of reading stored rows, which a query may have too. Each call is one attempt: the caller
+/// retries it after a transient error.
+pub trait ReadHost: Send + Sync {
     /// Reads the monotonic clock and cluster time.
     fn now(&self) -> Now;
 
     /// Waits for the next delay of a backoff.
     fn sleep(&self, backoff: &mut Backoff) -> HostFuture<'_, ()>;
-
-    /// Returns the reader of a partition whose primary is on this node.
-    fn reader(&self, partition: PartitionId) -> Result<Reader>;
-
-    /// Hands work to a partition whose primary is on this node. The work is sent at once, before the result
-    /// is polled. `map` is the map's definition as the job knows it.
-    fn submit(&self, partition: PartitionId, map: Arc<MapView>, work: JobWork) -> HostFuture<'_, WorkReply>;
 
     /// Asks the primary of a partition, on whichever node, for a barrier: it answers when the barrier's
     /// condition holds and all earlier entries are committed.
@@ -58,6 +52,24 @@ pub trait Host: Send + Sync {
 
     /// Returns a new temporary file, for the events that exceed the job's memory budget.
     fn scratch(&self) -> Box<dyn Scratch>;
+
+    /// Reports to the catalog why the job makes no progress.
+    fn report_stall(&self, _error: &Error) -> HostFuture<'_, ()> {
+        Box::pin(async { Ok(()) })
+    }
+
+    /// Reports how far a scan of an archive has come, or with `None` that it has ended.
+    fn report_scan(&self, _progress: Option<ScanProgress>) {}
+}
+
+/// The other effects that a job can have.
+pub trait Host: ReadHost {
+    /// Returns the reader of a partition whose primary is on this node.
+    fn reader(&self, partition: PartitionId) -> Result<Reader>;
+
+    /// Hands work to a partition whose primary is on this node. The work is sent at once, before the result
+    /// is polled. `map` is the map's definition as the job knows it.
+    fn submit(&self, partition: PartitionId, map: Arc<MapView>, work: JobWork) -> HostFuture<'_, WorkReply>;
 
     /// Whether clients have lately sent requests whose latency matters.
     fn has_live_requests(&self) -> bool {
@@ -90,11 +102,6 @@ pub trait Host: Send + Sync {
 
     /// Reports a finished partition to the catalog.
     fn report(&self, part: JobPart);
-
-    /// Reports to the catalog why the job makes no progress.
-    fn report_stall(&self, _error: &Error) -> HostFuture<'_, ()> {
-        Box::pin(async { Ok(()) })
-    }
 
     /// Logs a warning about the job.
     fn warn(&self, _message: &str) {}

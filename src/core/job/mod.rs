@@ -20,8 +20,10 @@ mod pace;
 mod pass;
 mod rebuild;
 pub(crate) mod replay;
+mod retry;
 pub(crate) mod score;
 pub(crate) mod seed;
+mod sources;
 #[cfg(test)]
 pub(crate) mod tests;
 mod update;
@@ -29,13 +31,16 @@ mod verify;
 
 pub(crate) use self::pace::yield_now;
 pub use self::{
-    host::{Host, HostFuture, WantedRow},
+    host::{Host, HostFuture, ReadHost, WantedRow},
+    pace::TimeSlice,
     pass::Pass,
     replay::{
         events::{EventPage, EventQuery},
+        history::{HistorySink, read_history},
         retrieval::{
             Retrieval, RetrievalPage, RetrievalQuery, RetrievalRequest, RetrievalScan, RetrievedBatch,
         },
         spill::Scratch,
     },
+    sources::Sources,
 };

@@ -29,11 +29,11 @@ pub(crate) async fn yield_now() {
 
 /// The steps that a loop has spent since it last yielded.
 #[derive(Debug, Default)]
-pub(super) struct TimeSlice(u64);
+pub struct TimeSlice(u64);
 
 impl TimeSlice {
     /// Counts one item that has taken `steps`, and yields about once a millisecond.
-    pub(super) async fn spend(&mut self, steps: u64) {
+    pub async fn spend(&mut self, steps: u64) {
         self.0 += ITEM_STEPS + steps;
         if self.0 >= SLICE_STEPS {
             self.0 = 0;

@@ -14,27 +14,23 @@
 //!
 //! Numbered rules are those of `src/docs/internals/protocol.md`.
 
-use std::{future::ready, sync::Arc, time::Duration};
+use std::{future::ready, sync::Arc};
 
 use embergrid_catalog::{Job, JobPart, JobStage};
 use embergrid_definitions::rolling::Horizons;
-use embergrid_types::{Backoff, Class, Error, ErrorDetail, MapId, PartitionId, Result, Timestamp};
+use embergrid_types::{Class, Error, MapId, PartitionId, Result, Timestamp};
 
 use super::{
-    Host, compact::compact, erase, rebuild::rebuild, replay::replay, score::score, seed::seed,
-    update::update, verify,
+    Host, Sources, compact::compact, erase, rebuild::rebuild, replay::replay, retry::Retries, score::score,
+    seed, update::update, verify,
 };
 use crate::{
     partition::{Amendment, Barrier, BarrierPosition, JobWork, MapView, Rebase, View, WorkReply},
     store::{Reader, Record, TableReader},
 };
 
-/// The delays between the attempts of one step.
-pub(super) const RETRY: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(250));
 /// The most rows in one batch while the node serves live requests.
 const SHORT_BATCH_ROWS: usize = 32;
-/// A pass is stalled when the same transient error has stopped it for this many seconds.
-const STALL_SECONDS: u64 = 60;
 
 /// One attempt at the current stage of a job, under one version of the catalog.
 pub struct Pass {
@@ -66,7 +62,8 @@ impl Pass {
             JobStage::Backtest => self.host.backtest(&self, partitions[0]).await?,
             JobStage::Update => update(&target()?).await?,
             JobStage::RebuildContext | JobStage::RebuildRolling => return rebuild(&self, &partitions).await,
-            JobStage::Seed => seed(&target()?).await?,
+            JobStage::Seed => return seed::seed(&self, &partitions).await,
+            JobStage::SeedContext => return seed::seed_context(&self, &partitions).await,
             JobStage::Compact => compact(&target()?).await?,
             JobStage::EraseRows => erase::rows(&target()?).await?,
             JobStage::EraseWindows => erase::windows(&target()?).await?,
@@ -98,7 +95,7 @@ impl Pass {
     }
 
     /// The job's map.
-    pub(crate) fn map(&self) -> Result<&Arc<MapView>> {
+    pub fn map(&self) -> Result<&Arc<MapView>> {
         self.view.maps.get(&self.job.map).ok_or_else(|| Error::conflict("the map was dropped"))
     }
 
@@ -129,21 +126,14 @@ impl Pass {
         Ok(targets)
     }
 
-    /// Fetches the *horizons* of one partition: for the map and each of its sections (the windows of another
-    /// entity), the latest event time among the rows that have expired there.
-    ///
-    /// Call it after reading the rows. The horizons then cover every row that had expired before it could be
-    /// read.
-    pub(super) async fn horizons(&self, partition: PartitionId) -> Result<Horizons> {
-        self.horizons_of(self.job.map, partition).await
+    /// Its access to the rows of all maps.
+    pub fn sources(&self) -> Sources {
+        Sources { host: self.host.clone(), view: self.view.clone(), partition_count: self.partition_count }
     }
 
-    /// Fetches the [horizons](Self::horizons) of any map in one partition.
-    pub(super) async fn horizons_of(&self, map: MapId, partition: PartitionId) -> Result<Horizons> {
-        match self.retry(|| self.host.barrier(partition, map, Barrier::Horizons)).await? {
-            WorkReply::Horizons(horizons) => Ok(horizons),
-            other => Err(other.unexpected()),
-        }
+    /// Fetches the [horizons](Sources::horizons) of the job's map in one partition.
+    pub(super) async fn horizons(&self, partition: PartitionId) -> Result<Horizons> {
+        self.sources().horizons(self.job.map, partition).await
     }
 
     /// Returns cluster time, and waits if the node does not know it yet.
@@ -151,60 +141,13 @@ impl Pass {
         self.retry(|| ready(self.host.now().wall.known())).await
     }
 
-    /// Repeats a step, with backoff, while its error is transient.
-    ///
-    /// If the same error lasts for a minute, the pass reports the stall to the user and fails with a
-    /// `conflict`, so that it starts over. That frees the rows that it holds, which may be what keeps its
-    /// node full.
-    pub async fn retry<T, F: Future<Output = Result<T>>>(&self, mut step: impl FnMut() -> F) -> Result<T> {
-        let mut backoff = RETRY;
-        let mut stall: Option<Stall> = None;
-        loop {
-            let error = match step().await {
-                Err(error) if error.is_transient() => error,
-                result => return result,
-            };
-
-            // A full node needs an operator, so the job shows that at the first failure. An update job does
-            // not, because the report of a stall would pause it.
-            let is_node_full = matches!(error.detail.as_deref(), Some(ErrorDetail::FullNode(_)));
-            if stall.is_none() && is_node_full && !self.job.is_update() {
-                self.host.report_stall(&error).await?;
-            }
-
-            // An error with another cause restarts the clock.
-            let now_us = self.host.now().mono_us;
-            let since_us = match &stall {
-                Some(stall) if stall.has_same_cause(&error) => stall.since_us,
-                _ => {
-                    stall = Some(Stall { error: error.clone(), since_us: now_us });
-                    now_us
-                }
-            };
-            if now_us - since_us > STALL_SECONDS * 1_000_000 {
-                let error = error.within(format_args!("no progress for {STALL_SECONDS} s"));
-                self.host.report_stall(&error).await?;
-                return Err(Error { class: Class::Conflict, ..error });
-            }
-
-            self.host.sleep(&mut backoff).await?;
-        }
-    }
-}
-
-/// A run of failed attempts that all have the same cause.
-struct Stall {
-    /// The error of the first attempt.
-    error: Error,
-    /// The time of that error, on the monotonic clock.
-    since_us: u64,
-}
-
-impl Stall {
-    /// Errors with equal details count as the same: the message about a full node has figures that change,
-    /// but its detail does not.
-    fn has_same_cause(&self, error: &Error) -> bool {
-        self.error == *error || (error.detail.is_some() && self.error.detail == error.detail)
+    /// Repeats a step, with backoff, while its error is transient. If the same error lasts for a minute, the
+    /// pass reports the stall and starts over.
+    pub async fn retry<T, F: Future<Output = Result<T>>>(&self, step: impl FnMut() -> F) -> Result<T> {
+        // The report of a stall would pause an update job.
+        let mut retries = Retries::new(&*self.host);
+        retries.reports_full_node = !self.job.is_update();
+        retries.run(step).await
     }
 }
 

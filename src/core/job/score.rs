@@ -26,7 +26,8 @@ use smallvec::SmallVec;
 
 use super::{
     pace::next_batch,
-    pass::{RETRY, Target, condition_failed},
+    pass::{Target, condition_failed},
+    retry::RETRY,
 };
 use crate::{
     binding::Compiled,

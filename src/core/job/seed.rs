@@ -13,52 +13,105 @@
 //!   to them through the partition's *outbox*, a queue of events to deliver. The same log entry records in
 //!   the row that it has done so, so an attempt that starts over sends no event twice.
 //!
+//! The rows in an archive cannot record that. So if the map has one, the rows in memory only record that they
+//! have sent their events, which makes their later labels reach the added series. A further stage,
+//! [`seed_context`], then rebuilds those series from the archive.
+//!
 //! Numbered rules are those of `src/docs/internals/protocol.md`. A `Mutant` is a deliberate fault that only
 //! the simulator can switch on.
+
+use std::collections::BTreeMap;
 
 use embergrid_base::{
     mutant::Mutant,
     row::{RowRef, with_scores},
 };
-use embergrid_catalog::{JobPart, RebuildScope};
+use embergrid_catalog::{JobPart, JobStage, RebuildScope};
 use embergrid_definitions::{
     enrich::{Enricher, Incident, Progress},
     expr::StepBudget,
+    rolling::Horizons,
 };
-use embergrid_types::{Key, Result, Timestamp};
+use embergrid_types::{Key, PartitionId, Result, Timestamp};
 
-use super::{pace::next_batch, pass::Target, rebuild::replace_states, replay::events::section_events};
+use super::{Pass, pace::next_batch, pass::Target, rebuild::replace_states, replay::events::section_events};
 use crate::{
-    partition::{Amendment, Barrier, JobWork, MapView, Rebase, Rebuild, ReplayMode, with_features},
+    partition::{
+        Amendment, Barrier, JobWork, MapView, Rebase, Rebuild, ReplayMode, SeedHorizon, with_features,
+    },
     store::Record,
 };
 
-/// Seeds one partition, and returns its report.
-pub(super) async fn seed(target: &Target<'_>) -> Result<JobPart> {
-    let pass = target.pass;
-    let job = &pass.job;
-    let open = [target.partition];
+/// Seeds the `open` partitions, and reports each that is finished.
+pub(super) async fn seed(pass: &Pass, open: &[PartitionId]) -> Result<()> {
+    let view = pass.map()?;
+    let targets: Vec<_> = open.iter().map(|partition| pass.target(*partition)).collect::<Result<_>>()?;
 
-    // Rebuild the added series of the map's own entity, and let new rows read them. There is no report if no
-    // series was added.
-    let mut rebuilt = None;
-    if target.map.rolling.is_some() {
+    // Rebuild the added series of the map's own entity. There is no report for a partition that has none.
+    let mut rebuilt = BTreeMap::new();
+    let mut outcome = Ok(());
+    if view.rolling.is_some() {
         let is_backfill = true;
-        let added = Rebuild::new(RebuildScope::new(vec![job.map], &[]), is_backfill, pass.budget);
-        replace_states(pass, &open, added, |part| rebuilt = Some(part)).await?;
+        let added = Rebuild::new(RebuildScope::new(vec![view.map.id], &[]), is_backfill, pass.budget);
+        outcome = replace_states(pass, open, added, |part| drop(rebuilt.insert(part.partition, part))).await;
     }
-    if rebuilt.is_some() {
-        target.submit(JobWork::Activate).await?;
+
+    // Let new rows read those series. Where that has happened, a pass that starts over has less to do.
+    for target in &targets {
+        let Some(part) = rebuilt.get(&target.partition) else { continue };
+        let horizon = match view.map.archive {
+            Some(_) => SeedHorizon::Archive(part.horizons.get(view.map.id)),
+            None => SeedHorizon::Partition,
+        };
+        target.submit(JobWork::Activate(horizon)).await?;
     }
+    outcome?;
+
+    for target in &targets {
+        pass.host.report(seed_rows(target, rebuilt.remove(&target.partition)).await?);
+    }
+    Ok(())
+}
+
+/// Rebuilds the added series of the sections in the `open` partitions from the map's archive, and reports
+/// each partition that is finished.
+pub(super) async fn seed_context(pass: &Pass, open: &[PartitionId]) -> Result<()> {
+    let view = pass.map()?;
+    let mut ids = Vec::new();
+    for (id, plan) in view.plans() {
+        if id != view.map.id && plan.series_upto(view.map.enrichment.ready) < plan.layout.series() {
+            ids.push(id);
+        }
+    }
+
+    // The added features may have been retired since the job began.
+    if ids.is_empty() {
+        for partition in open {
+            pass.host.report(JobPart::new(*partition));
+        }
+        return Ok(());
+    }
+
+    let is_backfill = true;
+    let added = Rebuild::new(RebuildScope::new(ids, &[]), is_backfill, pass.budget);
+    replace_states(pass, open, added, |part| pass.host.report(part)).await
+}
+
+/// Seeds the rows of one partition, and returns its report. `rebuilt` is the report of the rebuild there.
+async fn seed_rows(target: &Target<'_>, rebuilt: Option<JobPart>) -> Result<JobPart> {
+    let pass = target.pass;
 
     // Send the events for the sections. A write that was admitted before the feature was added has not sent
     // them either, so the scan must wait for its row.
-    pass.await_writes(&open).await?;
-    let seeded = send_events(target, target.rows()?, job.added_columns()).await?;
+    pass.await_writes(&[target.partition]).await?;
+    let seeded = send_events(target, target.rows()?, pass.job.added_columns()).await?;
 
     // Rows that have expired could send nothing. The report has the latest of their event times, and an added
     // feature stays missing while its window reaches back to that.
-    let horizons = pass.horizons(target.partition).await?;
+    let horizons = match Seed::of(pass) {
+        Seed::Sending => pass.horizons(target.partition).await?,
+        Seed::Marking => Horizons::default(),
+    };
 
     // The features become ready when the last partition is reported, so its events must have arrived by then.
     let committed = target.barrier(Barrier::Committed).await?;
@@ -103,29 +156,41 @@ pub(crate) async fn send_events(
         });
     }
 
+    let kind = Seed::of(target.pass);
     let mut rows = rows.into_iter();
     let now = target.pass.time().await?;
     // A row without an amendment counts towards the batch too. Computed columns have step budgets of their
     // own, so nothing else would bound the work for one batch.
     let mut select = |row: Record, _: &StepBudget| {
-        let amendment = part.count(row.key(), amend(view, &row, now)).flatten();
+        let amendment = part.count(row.key(), amend(view, kind, &row, now)).flatten();
         let bytes = amendment.as_ref().map_or(0, Amendment::size);
         Ok(Some((bytes, amendment)))
     };
     while let Some(batch) = next_batch(&mut rows, target.pass.batch_rows(), &mut select).await? {
-        target.amend(Seed, batch.into_iter().flatten().collect()).await?;
+        target.amend(kind, batch.into_iter().flatten().collect()).await?;
     }
     Ok(part)
 }
 
 /// The kind of *amendment*, a job's change to a stored row, that a seed makes. If a row has changed since the
 /// job read it, the primary computes the amendment again from the latest version.
-#[derive(Debug)]
-struct Seed;
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Seed {
+    /// A row sends its events for the added series of sections, and is marked as having sent them.
+    Sending,
+    /// A row is only marked, because the next stage rebuilds those series.
+    Marking,
+}
+
+impl Seed {
+    fn of(pass: &Pass) -> Seed {
+        if pass.job.stages.contains(&JobStage::SeedContext) { Seed::Marking } else { Seed::Sending }
+    }
+}
 
 impl Rebase for Seed {
     fn rebase(&self, _: &Amendment, latest: &Record, map: &MapView, now: Timestamp) -> Option<Amendment> {
-        amend(map, latest, now).ok().flatten()
+        amend(map, *self, latest, now).ok().flatten()
     }
 }
 
@@ -144,7 +209,7 @@ fn is_unsent(enricher: &Enricher, row: RowRef<'_>) -> bool {
 ///
 /// # Errors
 /// If an expression fails on the row. The row then stays unmarked, so a later job tries it again.
-fn amend(view: &MapView, record: &Record, now: Timestamp) -> Result<Option<Amendment>> {
+fn amend(view: &MapView, kind: Seed, record: &Record, now: Timestamp) -> Result<Option<Amendment>> {
     let Some(enricher) = &view.enricher else { return Ok(None) };
     let row = RowRef::trusted(&enricher.schema, record.value())?;
 
@@ -162,6 +227,9 @@ fn amend(view: &MapView, record: &Record, now: Timestamp) -> Result<Option<Amend
         let key = Key::from_packed(record.key())?;
         let failed = &mut |column| incidents.push(Incident::window_error(&enricher.schema, column));
         events = section_events(view, (&key, row), &steps, progress.sent..sent, now, failed)?;
+        if kind == Seed::Marking {
+            events.clear();
+        }
 
         if !Mutant::SeedsTwice.is_on() {
             let progress_column = (context.progress, Progress { sent, ..progress }.scalar());

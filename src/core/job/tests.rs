@@ -76,7 +76,7 @@ impl Recorder {
     }
 }
 
-impl Host for Recorder {
+impl ReadHost for Recorder {
     fn now(&self) -> Now {
         self.log().now
     }
@@ -84,24 +84,6 @@ impl Host for Recorder {
     fn sleep(&self, _: &mut Backoff) -> HostFuture<'_, ()> {
         self.log().now.mono_us += 1_000_000;
         Box::pin(ready(Ok(())))
-    }
-
-    fn reader(&self, _: PartitionId) -> Result<Reader> {
-        Ok(self.reader.clone())
-    }
-
-    fn submit(&self, _: PartitionId, _: Arc<MapView>, work: JobWork) -> HostFuture<'_, WorkReply> {
-        let reply = match work {
-            JobWork::Barrier(Barrier::Horizons) => WorkReply::Horizons(self.log().horizons.clone()),
-            JobWork::Barrier(_) => WorkReply::Reached(BarrierPosition::default()),
-            _ => WorkReply::Amended { locked: 0, obsolete: 0 },
-        };
-        self.log().submitted.push(work);
-        Box::pin(async move {
-            let log = &mut *self.log();
-            log.awaited.push(log.submitted.len());
-            log.errors.pop().map_or(Ok(reply), Err)
-        })
     }
 
     fn barrier(&self, partition: PartitionId, map: MapId, barrier: Barrier) -> HostFuture<'_, WorkReply> {
@@ -122,6 +104,31 @@ impl Host for Recorder {
         Box::new(Vec::new())
     }
 
+    fn report_stall(&self, _: &Error) -> HostFuture<'_, ()> {
+        self.log().stalls += 1;
+        Box::pin(ready(Ok(())))
+    }
+}
+
+impl Host for Recorder {
+    fn reader(&self, _: PartitionId) -> Result<Reader> {
+        Ok(self.reader.clone())
+    }
+
+    fn submit(&self, _: PartitionId, _: Arc<MapView>, work: JobWork) -> HostFuture<'_, WorkReply> {
+        let reply = match work {
+            JobWork::Barrier(Barrier::Horizons) => WorkReply::Horizons(self.log().horizons.clone()),
+            JobWork::Barrier(_) => WorkReply::Reached(BarrierPosition::default()),
+            _ => WorkReply::Amended { locked: 0, obsolete: 0 },
+        };
+        self.log().submitted.push(work);
+        Box::pin(async move {
+            let log = &mut *self.log();
+            log.awaited.push(log.submitted.len());
+            log.errors.pop().map_or(Ok(reply), Err)
+        })
+    }
+
     fn rows_per_batch(&self, _: &Compiled) -> Result<usize> {
         Ok(usize::MAX)
     }
@@ -138,11 +145,6 @@ impl Host for Recorder {
 
     fn has_purged(&self, _: CatalogVersion) -> HostFuture<'_, bool> {
         Box::pin(ready(Ok(true)))
-    }
-
-    fn report_stall(&self, _: &Error) -> HostFuture<'_, ()> {
-        self.log().stalls += 1;
-        Box::pin(ready(Ok(())))
     }
 
     fn report(&self, part: JobPart) {

@@ -89,7 +89,7 @@ pub use messages::{
     invocation::{ProcessorOutput, ProcessorTask, RowEdit},
     job_batch::{EraseStep, JobBatch, JobWork},
     proposal::Proposal,
-    rebuild::{JournalPosition, JournalReading, Rebuild, RebuiltState},
+    rebuild::{JournalPosition, JournalReading, Rebuild, RebuiltState, SeedHorizon},
     reply::WorkReply,
     source_batch::{
         BatchReply, RecordCounts, RecordOp, Replacement, ReplacementKind, RetryGuard, SnapshotKind,

@@ -92,6 +92,11 @@ impl<'a> WindowState<'a> {
         self.0.first_chunk().map(|time| i64::from_le_bytes(*time))
     }
 
+    /// The time of its newest event that is not treated as an outlier, or else of its newest event.
+    pub fn newest_without_outliers(self) -> Option<i64> {
+        self.fallback().and_then(|fallback| fallback.state.newest()).or(self.newest())
+    }
+
     /// The time from which on its events are treated as outliers; none if its newest time is confirmed, or is
     /// its only one.
     pub fn outliers_since(self) -> Option<i64> {

@@ -30,6 +30,15 @@ pub(super) async fn open(
     let map = open_map(service, caller, "Grid/Query", Action::Read, &request.map)?;
     service.check_identity(&map, request.expected)?;
 
+    if request.recompute && !request.archive {
+        return Err(Error::invalid("`recompute` applies only to the rows of an archive")
+            .hint("for the rows in memory, run `embergrid job backfill MAP --recompute`"));
+    }
+    if request.for_removal && request.archive {
+        return Err(Error::invalid("archived rows cannot be removed by a condition")
+            .hint("to delete the events of an entity, use `embergrid map erase MAP VALUE`"));
+    }
+
     let limit = if request.limit == 0 { u64::MAX } else { request.limit };
     let form = match (request.only_keys, request.packed) {
         (true, _) => RowForm::Keys,
@@ -41,6 +50,8 @@ pub(super) async fn open(
     // A client that will remove these rows says so, to get that into the audit log.
     let pages = if request.for_removal {
         service.query_for_removal(caller, query).await?
+    } else if request.archive {
+        service.query_archive(caller, query, request.recompute)?
     } else {
         service.query(caller, query)?
     };

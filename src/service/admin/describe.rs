@@ -58,6 +58,7 @@ fn map(catalog: &Catalog, view: &View, map: &Arc<Map>) -> Result<v1::MapDescript
         lateness_ms: map.rolling.as_ref().map(|rolling| rolling.lateness_ms.unsigned_abs()),
         labels: map.enrichment.labels.clone(),
         has_context: compiled.has_context(),
+        has_archive: compiled.map.archive.is_some(),
         history_columns: indices(&compiled.history_columns()),
         window_times: indices(&compiled.window_times()),
         window_columns: window_columns(&compiled),

@@ -5,12 +5,15 @@
 //!
 //! A point-in-time [`retrieval`] of features is such a scan too, whose pages are events.
 //!
+//! The [`history`] of a map with an archive is read from that archive, and so are its events for a retrieval.
+//!
 //! Two other reads also reach all partitions: a [`sample`] of recent rows, and the [`size`] of a map.
 
 mod control;
 mod count;
 mod cursors;
 mod distributed;
+mod history;
 mod key_scans;
 mod keys;
 mod lookup;

@@ -1,7 +1,8 @@
 //! Runs a point-in-time [`Retrieval`] at the node that was asked.
 //!
 //! It is a distributed scan whose pages are events. So it continues through a failover, and
-//! operators list and cancel it like any query. The events are folded here, as background work.
+//! operators list and cancel it like any query. The events are folded here, as background work. If the map
+//! has an archive, this node reads the events from there instead.
 
 use std::sync::Arc;
 
@@ -30,6 +31,7 @@ use tokio::sync::mpsc;
 use super::{
     Scans,
     distributed::DistributedScan,
+    history::with_progress,
     page,
     scanner::{CompiledScan, LocalNode, PageSize, Scanner},
     task,
@@ -43,8 +45,6 @@ use crate::{
 
 /// The name of the call in the audit log.
 const CALL: &str = "Grid/RetrieveFeatures";
-/// The most memory for the reads and events of a retrieval, in bytes.
-const MAX_BUDGET: usize = 512 << 20;
 /// The memory of a pair of the request, apart from the text of its entity.
 const PAIR_BYTES: usize = 48;
 /// The memory of the batches of results on their way to the client.
@@ -85,8 +85,7 @@ impl Service {
             times_ms: request.times_ms,
         };
         let now = self.grid.cluster_time().known()?;
-        // Leave half of the memory for queries to the others.
-        let budget = MAX_BUDGET.min(self.grid.budget().ceiling(MemoryOwner::Queries) / 2);
+        let budget = self.sort_budget();
         let sort_memory = self.grid.budget().reservation(MemoryOwner::Queries, caller.tenant());
         let retrieval = Retrieval::new(&map, request, now, budget, self.grid.scratch(Some(sort_memory)))?;
 
@@ -121,7 +120,26 @@ async fn retrieve(
     replies: mpsc::Sender<Reply>,
 ) -> Result<()> {
     let query = retrieval.add_reads().await?;
+    let send = |RetrievedBatch { pairs, values, incomplete, delayed }| {
+        let reply = Reply { pairs, values: values.into(), incomplete, delayed, ..Reply::default() };
+        task::unless_stalled(replies.send(reply))
+    };
+
     let map = query.map;
+    let (sources, progress) = service.grid.sources(caller.tenant());
+    if let Some(view) = sources.view.maps.get(&map)
+        && view.map.archive.is_some()
+    {
+        let open = service.open_archive_query(&caller, &view.map.name, QueryKind::Features, "");
+        let reply = |progress| Reply { progress: Some(progress), ..Reply::default() };
+        let work = async {
+            let reading = retrieval.add_archive(&sources, &query);
+            let horizons = with_progress(reading, progress, &replies, reply).await?;
+            retrieval.fold(&horizons, send).await
+        };
+        return open.running.unless_cancelled(work).await;
+    }
+
     let compiled = CompiledScan::<EventScanner>::compile(service.node(), map, query)?;
     let mut scan = DistributedScan::new(&service, &caller, compiled)?;
     while let Some(page) = scan.next(u64::MAX).await? {
@@ -133,10 +151,6 @@ async fn retrieve(
     let grid = &service.grid;
     gather(grid, &ReadHorizons(map), grid.partitions(), |_, part| horizons.merge(&part)).await?;
 
-    let send = |RetrievedBatch { pairs, values, incomplete, delayed }| {
-        let reply = Reply { pairs, values: values.into(), incomplete, delayed, ..Reply::default() };
-        task::unless_stalled(replies.send(reply))
-    };
     scan.running().unless_cancelled(retrieval.fold(&horizons, send)).await
 }
 

@@ -132,7 +132,7 @@ impl Selection {
 /// Rows, which travel between nodes as protobuf.
 #[derive(Default)]
 pub(super) struct RowPage {
-    reply: v1::QueryReply,
+    pub(super) reply: v1::QueryReply,
     bytes: usize,
 }
 

@@ -1,6 +1,7 @@
 //! Maps with an archive in a directory.
 
 mod files;
+mod readers;
 
 use std::{
     collections::BTreeMap,

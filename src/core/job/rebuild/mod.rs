@@ -7,7 +7,7 @@
 //! 1. The primary that holds the window states opens a *journal*, which records their new events.
 //! 2. The job reads the events of the rows, and groups them into one *stream* for each window state.
 //!    [`rolling`] does that for the map's own entity, and [`context`] for *sections*, the windows of other
-//!    entities.
+//!    entities. If the map has an archive, they read the part of it that [`archived`] chooses.
 //! 3. [`swap`] folds each stream, adds the journalled events that it lacks, and has the primary swap the
 //!    result in.
 //!
@@ -16,6 +16,7 @@
 //!
 //! Numbered rules are those of `src/docs/internals/protocol.md`.
 
+mod archived;
 mod context;
 mod rolling;
 pub(super) mod swap;
@@ -23,13 +24,17 @@ pub(super) mod swap;
 use std::sync::Arc;
 
 use embergrid_catalog::{JobPart, JobStage, JobTask};
-use embergrid_types::{Class, Error, Key, PartitionId, Result};
+use embergrid_definitions::rolling::Horizons;
+use embergrid_types::{Class, Error, Key, PartitionId, Result, Timestamp};
 
 use super::{
     Pass,
     pace::TimeSlice,
     pass::Target,
-    replay::streams::{Order, SortedStreams, StreamId, Streams},
+    replay::{
+        events::Pulled,
+        streams::{Order, SortedStreams, StreamId, Streams},
+    },
 };
 use crate::partition::{Barrier, BarrierPosition, JobWork, Rebuild, WorkReply};
 
@@ -51,8 +56,8 @@ pub(super) async fn rebuild(pass: &Pass, open: &[PartitionId]) -> Result<()> {
     let is_backfill = false;
     let rebuild = Rebuild::new(scope, is_backfill, pass.budget);
     match replace_states(pass, open, rebuild, |part| pass.host.report(part)).await {
-        // Rows have expired whose events the windows still count. That fails the job, and does not just pause
-        // it.
+        // Rows have expired whose events the windows still count, or a file cannot be used. That fails the
+        // job, and does not just pause it.
         Err(expired) if expired.class == Class::Invalid => {
             pass.host.report(JobPart { failure: Some(expired.to_string()), ..JobPart::new(open[0]) });
             Ok(())
@@ -61,10 +66,10 @@ pub(super) async fn rebuild(pass: &Pass, open: &[PartitionId]) -> Result<()> {
     }
 }
 
-/// Replaces the window states of the map's own entity in one partition, or those of sections in several.
+/// Replaces the window states of the map's own entity, or those of sections, in some partitions.
 ///
-/// `report` is called for each partition that is finished. It is never called for a backfill that has no
-/// added series.
+/// `report` is called for each partition that is finished, with the horizons of the events that were read. A
+/// backfill leaves out the partitions that have no added series.
 ///
 /// # Errors
 /// A partition that has moved, or whose journal has overflowed, does not hold up the others. Its error is
@@ -76,7 +81,8 @@ pub(super) async fn replace_states(
     mut report: impl FnMut(JobPart),
 ) -> Result<()> {
     let streams = Streams::new(pass.host.scratch(), pass.budget, Order::EventTime);
-    let Some(Collected { journals, parts, mut streams }) = collect(pass, open, &rebuild, streams).await?
+    let Some(Collected { journals, parts, horizons, mut streams }) =
+        collect(pass, open, &rebuild, streams).await?
     else {
         return Ok(());
     };
@@ -93,7 +99,7 @@ pub(super) async fn replace_states(
         match swap::fold_and_swap(&target, &journal, &mut streams).await {
             Ok(()) => {
                 for part in parts.iter().filter(|part| part.partition == target.partition) {
-                    report(part.clone());
+                    report(JobPart { horizons: horizons.clone(), ..part.clone() });
                 }
             }
             Err(error) if Pass::starts_over(&error) => outcome = Err(error),
@@ -122,6 +128,8 @@ pub(super) struct Collected<'a> {
     pub(super) journals: Vec<Journalled<'a>>,
     /// The counts of the rows in each partition that was read.
     pub(super) parts: Vec<JobPart>,
+    /// The latest event times among the rows whose events the streams lack.
+    pub(super) horizons: Horizons,
     pub(super) streams: SortedStreams,
 }
 
@@ -134,6 +142,14 @@ pub(super) async fn collect<'a>(
     streams: Streams,
 ) -> Result<Option<Collected<'a>>> {
     let mut streams = streams.by_partition(pass.partition_count);
+
+    let is_own_entity = rebuild.scope.ids == [pass.job.map];
+    let is_archived = pass.map()?.map.archive.is_some();
+
+    let mut earlier_commit = None;
+    if is_own_entity && is_archived {
+        earlier_commit = Some(pass.sources().scan_archive(pass.job.map, None).await?.commit());
+    }
 
     // The journals come first, so that every event that the rows do not show yet is journalled.
     let mut journals = Vec::new();
@@ -152,15 +168,20 @@ pub(super) async fn collect<'a>(
     }
     journals.sort_by_key(|journalled| journalled.target.partition);
 
-    let mut parts = Vec::new();
-    if rebuild.scope.ids == [pass.job.map] {
-        for Journalled { target, opened, .. } in &journals {
-            parts.push(rolling::collect(target, *opened, &rebuild.scope, &mut streams).await?);
+    let scope = &rebuild.scope;
+    let since = if is_archived { archived::earliest_needed(pass, &journals, scope).await? } else { None };
+    let pulled = match earlier_commit {
+        Some(commit) => {
+            rolling::collect_archived(pass, &journals, scope, since, commit, &mut streams).await?
         }
-    } else {
-        parts = context::collect(pass, &journals, &rebuild.scope, &mut streams).await?;
-    }
-    Ok(Some(Collected { journals, parts, streams: streams.finish().await? }))
+        None if is_own_entity => rolling::collect(pass, &journals, scope, &mut streams).await?,
+        None => context::collect(pass, &journals, scope, since, &mut streams).await?,
+    };
+    check_unexpired(pass, &pulled).await?;
+
+    let Pulled { parts, mut horizons, .. } = pulled;
+    archived::add_skipped(&mut horizons, scope, since);
+    Ok(Some(Collected { journals, parts, horizons, streams: streams.finish().await? }))
 }
 
 /// Opens a stream for each live window state in the scope. If no row has an event for the entity, its stream
@@ -182,14 +203,20 @@ async fn keep_live_states(target: &Target<'_>, rebuild: &Rebuild, streams: &mut 
     Ok(())
 }
 
-/// Fails as `invalid` if rows have expired in a partition whose events the rebuilt windows would still count.
-/// A forced rebuild and the other kinds of jobs skip this check.
-///
-/// Call it after reading the partition's rows, so that it covers those that have expired meanwhile.
-async fn check_unexpired(pass: &Pass, source: PartitionId) -> Result<()> {
-    if let JobTask::Rebuild { scope, force: false, .. } = &pass.job.task {
-        for id in &scope.ids {
-            barrier(pass, source, Barrier::Unexpired(*id)).await?;
+/// Fails as `invalid` if an event that is not too late could still count a row that no longer exists. A
+/// forced rebuild and the other kinds of jobs skip this check.
+async fn check_unexpired(pass: &Pass, pulled: &Pulled) -> Result<()> {
+    let JobTask::Rebuild { scope, force: false, .. } = &pass.job.task else { return Ok(()) };
+
+    let now = pass.time().await?;
+    for (id, plan) in pass.map()?.plans().filter(|(id, _)| scope.ids.contains(id)) {
+        let Some(horizon) = pulled.horizons.get(id) else { continue };
+        let until = Timestamp(horizon.0.saturating_add(plan.layout.reach_ms()));
+        if until > now {
+            return Err(Error::invalid(format!(
+                "rows may have expired that the windows count until {until}; `embergrid job rebuild MAP \
+                 --force` rebuilds without them"
+            )));
         }
     }
     Ok(())

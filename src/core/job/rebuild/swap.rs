@@ -25,7 +25,7 @@ use crate::{
         pass::Target,
         replay::streams::{SortedStreams, Stream, StreamId},
     },
-    partition::{JobWork, Rebuild, RebuiltState, WorkReply, journalled},
+    partition::{JobWork, MapView, Rebuild, RebuiltState, WorkReply, journalled},
     store::Record,
 };
 
@@ -112,7 +112,7 @@ async fn swap(target: &Target<'_>, rebuild: &Arc<Rebuild>, mut batch: Vec<Folded
             let Some(packed) = missing else { continue };
             // All events that were read from the rows had arrived before the first attempt, so only its reply
             // can repeat any.
-            let events = unseen(&packed, folded.pulled.take().as_ref(), folded.layout);
+            let events = unseen(&packed, folded.pulled.take().as_ref(), folded.layout, target.map);
             folded.rebuilt.state = fold(folded.layout, &folded.rebuilt.state, events, &mut slice).await;
             folded.rebuilt.offset += packed.len();
             batch.push(folded);
@@ -131,6 +131,7 @@ pub(in crate::job) fn unseen<'a>(
     packed: &'a [u8],
     pulled: Option<&Stream>,
     layout: &Layout,
+    view: &MapView,
 ) -> Vec<Event<'a>> {
     // For each row that the journal names, collect the events that were pulled from it.
     let mut pulled_by_row: HashMap<RowId, Vec<Event<'_>>> =
@@ -150,7 +151,12 @@ pub(in crate::job) fn unseen<'a>(
         if let Some(row) = row
             && let Some(pulled_events) = pulled_by_row.get_mut(&row)
         {
-            if pulled_events.iter().any(|pulled| pulled.overlaps(event, layout.series())) {
+            // An archive may also have an earlier event with the same key, which has left memory since.
+            let is_same = |pulled: &Event<'_>| {
+                pulled.overlaps(event, layout.series())
+                    && (view.map.archive.is_none() || pulled.time() == event.time())
+            };
+            if pulled_events.iter().any(is_same) {
                 continue;
             }
             // The row was read at one moment, before this event. So all its later events are new too, even if

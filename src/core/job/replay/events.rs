@@ -8,18 +8,20 @@
 //! entity, may be in any. The job therefore [`pull`]s them from every partition, one page at a time. The
 //! partition's primary evaluates the [`EventQuery`], and keeps no state between two pages. A reader from
 //! outside the map, such as a row of another map, pulls the events of the map's own entity too.
+//!
+//! If the map has an archive, the job evaluates the same query itself, on the archived rows.
 
 use std::{
     collections::BTreeSet,
     ops::{Range, RangeInclusive},
 };
 
-use embergrid_base::row::RowRef;
+use embergrid_base::{row::RowRef, topology::partition_of_packed};
 use embergrid_catalog::{JobPart, JobTally, RebuildScope};
 use embergrid_definitions::{
     enrich::{Section, SectionEvent},
     expr::{RowInput, SLICE_STEPS, StepBudget},
-    rolling::{Event, Plan},
+    rolling::{Event, Horizons, Plan},
 };
 use embergrid_types::{Error, Key, MapId, PartitionId, Result, SchemaId, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -29,7 +31,10 @@ use super::{
     survey::Survey,
 };
 use crate::{
-    job::{Pass, pace::yield_now},
+    job::{
+        Sources,
+        pace::{TimeSlice, yield_now},
+    },
     partition::{MapView, created, entity_of},
     query::ScanCursor,
     store::Record,
@@ -176,8 +181,9 @@ pub(in crate::job) enum Wanted {
     /// For a rebuild: the events for the window states in `scope` that the partitions `targets` hold.
     ///
     /// Each row gives only the series that it has already sent to the live window states. A backfill may yet
-    /// send the others, which would then count twice. `level` is the version of the map's definition that the
-    /// job has.
+    /// send the others, which would then count twice. The rows of a map with an
+    /// archive give all series, because its backfill sends no events. `level` is the version of the map's
+    /// definition that the job has.
     Sent { scope: RebuildScope, targets: BTreeSet<PartitionId>, level: SchemaId },
 }
 
@@ -210,52 +216,120 @@ pub struct EventPage {
     survey: Survey,
 }
 
-/// What the rows of a partition have given, besides their events.
+/// What the rows of a map have given, besides their events.
+#[derive(Default)]
 pub(in crate::job) struct Pulled {
-    /// The counts of the rows.
-    pub(in crate::job) part: JobPart,
+    /// The counts of the rows in each partition.
+    pub(in crate::job) parts: Vec<JobPart>,
+    /// The latest event times among the rows that no longer exist.
+    pub(in crate::job) horizons: Horizons,
     /// The survey is empty unless the events were for a reader from [outside the map](Wanted::Windows).
     pub(super) survey: Survey,
 }
 
-/// Adds the `wanted` events of a map in one partition to `streams`, which has a list of events for each
-/// window state.
+/// Adds the `wanted` events of all rows of a map to `streams`, which has a list of events for each window
+/// state. Of an archive, the rows whose event and labels are all before `since` may be left out.
 pub(in crate::job) async fn pull(
-    pass: &Pass,
+    sources: &Sources,
     map: MapId,
-    partition: PartitionId,
     wanted: &Wanted,
-    now: Timestamp,
+    since: Option<Timestamp>,
     streams: &mut Streams,
 ) -> Result<Pulled> {
-    let mut part = JobPart::new(partition);
-    let mut survey = Survey::default();
-    let mut after = None;
-    loop {
-        yield_now().await;
+    if sources.map(map)?.map.archive.is_some() {
+        return pull_archived(sources, map, wanted, since, streams).await;
+    }
+    pull_partitions(sources, map, wanted, &sources.partitions(), streams).await
+}
 
-        let query = EventQuery { map, wanted: wanted.clone(), hashes: streams.hashes(), now, after };
-        let page = pass.retry(|| pass.host.pull_events(partition, query.clone())).await?;
+/// Like [`pull`], for the rows that some partitions have in memory.
+pub(super) async fn pull_partitions(
+    sources: &Sources,
+    map: MapId,
+    wanted: &Wanted,
+    partitions: &[PartitionId],
+    streams: &mut Streams,
+) -> Result<Pulled> {
+    let mut pulled = Pulled::default();
+    for &partition in partitions {
+        let mut part = JobPart::new(partition);
+        let now = sources.time().await?;
+        let mut query =
+            EventQuery { map, wanted: wanted.clone(), hashes: streams.hashes(), now, after: None };
+        loop {
+            yield_now().await;
+            let page = sources.retry(|| sources.host.pull_events(partition, query.clone())).await?;
+            for event in &page.events {
+                wanted.add(event, streams);
+            }
+            streams.make_room().await?;
 
-        for event in &page.events {
-            match wanted {
-                // A replay needs only the window states that its rows read, whose streams are open already.
-                Wanted::Ready(_) => streams.add_event(event),
-                Wanted::Windows { .. } => streams.add_outside_event(event),
-                // A rebuild needs every window state that has an event.
-                Wanted::Sent { .. } => streams.keep_event(event),
+            pulled.survey.merge(page.survey);
+            part.tally += page.tally;
+            if part.rejection.is_none() {
+                part.rejection = page.rejection;
+            }
+
+            query.after = page.last_key;
+            if query.after.is_none() {
+                break;
             }
         }
-        streams.make_room().await?;
-        survey.merge(page.survey);
-        part.tally += page.tally;
-        if part.rejection.is_none() {
-            part.rejection = page.rejection;
-        }
 
-        after = page.last_key;
-        if after.is_none() {
-            return Ok(Pulled { part, survey });
+        pulled.parts.push(part);
+        pulled.horizons.merge(&sources.horizons(map, partition).await?);
+    }
+    Ok(pulled)
+}
+
+/// Like [`pull`], for a map with an archive.
+async fn pull_archived(
+    sources: &Sources,
+    map: MapId,
+    wanted: &Wanted,
+    since: Option<Timestamp>,
+    streams: &mut Streams,
+) -> Result<Pulled> {
+    let view = sources.map(map)?;
+    let schema = view.map.schema().ok_or_else(|| Error::internal("a plain map has no events"))?;
+    let mut parts: Vec<_> = sources.partitions().into_iter().map(JobPart::new).collect();
+    let mut survey = Survey::default();
+    let mut slice = TimeSlice::default();
+
+    let mut scan = sources.scan_archive(map, since).await?;
+    while let Some(rows) = scan.next().await? {
+        let now = sources.time().await?;
+        let query = EventQuery { map, wanted: wanted.clone(), hashes: ALL_HASHES, now, after: None };
+        for archived in rows {
+            let record = &archived.record;
+            let row = RowRef::trusted(schema, record.value())?;
+            let key = Key::from_packed(record.key())?;
+            if matches!(wanted, Wanted::Windows { .. }) {
+                survey.add_row(view, record, row);
+            }
+
+            let steps = StepBudget::for_row();
+            let events = query.wanted_events(view, record, (&key, row), &steps);
+            let part = &mut parts[usize::from(partition_of_packed(record.key(), sources.partition_count).0)];
+            for event in part.count(record.key(), events).unwrap_or_default() {
+                wanted.add(&event, streams);
+            }
+            streams.make_room().await?;
+            slice.spend(steps.spent()).await;
+        }
+    }
+    Ok(Pulled { parts, horizons: scan.horizons(), survey })
+}
+
+impl Wanted {
+    /// Adds one of these events to the streams.
+    fn add(&self, event: &StreamEvent, streams: &mut Streams) {
+        match self {
+            // A replay needs only the window states that its rows read.
+            Wanted::Ready(_) => streams.add_event(event),
+            Wanted::Windows { .. } => streams.add_outside_event(event),
+            // A rebuild needs every window state that has an event.
+            Wanted::Sent { .. } => streams.keep_event(event),
         }
     }
 }
@@ -360,6 +434,7 @@ impl EventQuery {
         let level = match &self.wanted {
             Wanted::Windows { ids, .. } if *ids == [self.map] => return Ok(Vec::new()),
             Wanted::Ready(level) | Wanted::Windows { level, .. } => *level,
+            Wanted::Sent { .. } if view.map.archive.is_some() => enricher.progress.sent,
             Wanted::Sent { .. } => enricher.progress_of(row).sent,
         };
 

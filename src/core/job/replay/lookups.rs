@@ -5,7 +5,7 @@
 //! partitions, and a payment sees the ones that became known strictly before it. The live window states of
 //! the logins are not used, so it does not matter whether their own backfill has ended.
 //!
-//! A [`Survey`] of the logins tells which values their rows do not determine. Those are missing.
+//! A [survey](super::survey) of the logins tells which values their rows do not determine. Those are missing.
 //!
 //! Numbered rules are those of `src/docs/internals/protocol.md`.
 
@@ -17,21 +17,23 @@ use embergrid_definitions::{
     expr::{RowInput, StepBudget},
     rolling::Horizons,
 };
-use embergrid_types::{Error, KeyRef, MapId, PartitionId, Result, Timestamp};
+use embergrid_types::{KeyRef, MapId, Result};
 
 use super::{
-    events::{Wanted, pull},
+    events::{Pulled, Wanted, pull},
     streams::{StreamId, Streams},
-    survey::Survey,
 };
-use crate::{job::Pass, partition::MapView, store::Record};
+use crate::{
+    job::{Sources, sources::scan_start},
+    partition::MapView,
+    store::Record,
+};
 
 /// Adds the events of the windows that `view` looks up to the streams that its rows read, and their horizons
 /// to `expired`. Returns the coverage of those windows, by their ids.
 pub(super) async fn pull_looked_up(
-    pass: &Pass,
+    sources: &Sources,
     view: &MapView,
-    now: Timestamp,
     streams: &mut Streams,
     expired: &mut Horizons,
 ) -> Result<BTreeMap<MapId, Coverage>> {
@@ -45,15 +47,16 @@ pub(super) async fn pull_looked_up(
 
     let mut looked_up: BTreeMap<MapId, Coverage> = BTreeMap::new();
     for (map, read) in by_map {
-        let other = pass.view.maps.get(&map).ok_or_else(|| Error::conflict("a looked-up map was dropped"))?;
+        let other = sources.map(map)?;
         let ids: BTreeSet<MapId> = read.iter().map(|windows| windows.id).collect();
         let wanted = Wanted::Windows { ids: Vec::from_iter(ids), level: other.map.level() };
 
-        let mut survey = Survey::default();
-        for partition in (0..pass.partition_count).map(PartitionId) {
-            survey.merge(pull(pass, map, partition, &wanted, now, streams).await?.survey);
-            expired.merge(&pass.horizons_of(map, partition).await?);
-        }
+        let start = |windows: &&NamedWindows| {
+            Some(scan_start(&windows.plan, streams.first_read(|id| id == windows.id)?))
+        };
+        let since = read.iter().filter_map(start).min();
+        let Pulled { survey, horizons, .. } = pull(sources, map, &wanted, since, streams).await?;
+        expired.merge(&horizons);
 
         // Two lookups may copy different features of the same windows.
         for windows in read {

@@ -11,14 +11,17 @@
 //! - [`lookups`] adds the events of other maps, whose windows the rows look up.
 //! - [`survey`] and [`unscored`] find the times for which the rows of such a map determine its windows.
 //! - [`windows`] folds them, and computes the values of the rows.
+//! - [`archived`] adds the rows of an archive, and [`history`] computes their values for an export.
 //! - [`completion`] selects the values that a row takes, and [`results`] stores them.
 //! - [`retrieval`] replays the events for reads that come from a client, and stores nothing.
 //!
 //! Numbered rules are those of `src/docs/internals/protocol.md`.
 
+pub(super) mod archived;
 mod completion;
 pub(super) mod events;
 mod filter;
+pub(super) mod history;
 pub(super) mod lookups;
 pub(crate) mod results;
 pub(super) mod retrieval;
@@ -35,7 +38,8 @@ use embergrid_types::{PartitionId, Result, RowVersion};
 use self::windows::WindowReplay;
 use super::{
     pace::yield_now,
-    pass::{Pass, RETRY, Target},
+    pass::{Pass, Target},
+    retry::RETRY,
 };
 use crate::{partition::ReplayMode, store::Record};
 

@@ -21,7 +21,7 @@ use super::{
     windows::ReplayedRow,
 };
 use crate::{
-    job::{WantedRow, pace::next_batch, pass::Target},
+    job::{Sources, WantedRow, pace::next_batch, pass::Target},
     partition::{MapView, ReplayMode},
     store::Record,
 };
@@ -38,12 +38,13 @@ pub(crate) async fn store(
     rows.retain(|row| row.values.is_some());
     part.tally.done = (total - rows.len()) as u64;
 
+    let sources = target.pass.sources();
     let mut rows = rows.into_iter();
     let with_size = |row: ReplayedRow, _: &StepBudget| Ok(Some((row.record.size(), row)));
     while let Some(batch) = next_batch(&mut rows, target.pass.batch_rows(), with_size).await? {
         let mut batch = Batch::new(target.map, mode, batch);
-        while !batch.rows.is_empty() {
-            let complete = batch.look_up(target).await?;
+        while !batch.is_empty() {
+            let complete = batch.look_up(&sources, target.map).await?;
 
             let mut amendments = Vec::new();
             for ReplayedRow { record, values } in complete {
@@ -66,7 +67,7 @@ pub(crate) async fn store(
 ///
 /// Short rows may look up long ones, so the values for a whole batch need not fit into memory. It is
 /// therefore completed and stored in several steps.
-struct Batch<'a> {
+pub(super) struct Batch<'a> {
     rows: Vec<ReplayedRow>,
     /// The rows of other maps that are yet to be read, in the order of `rows`.
     wanted: Vec<WantedRow>,
@@ -76,7 +77,7 @@ struct Batch<'a> {
 
 impl<'a> Batch<'a> {
     /// Lists the lookups of the rows. A row whose keys cannot be computed is rejected.
-    fn new(view: &'a MapView, mode: ReplayMode, mut rows: Vec<ReplayedRow>) -> Self {
+    pub(super) fn new(view: &'a MapView, mode: ReplayMode, mut rows: Vec<ReplayedRow>) -> Self {
         let mut wanted = Vec::new();
         let mut readers = Vec::new();
         for (index, row) in rows.iter_mut().enumerate() {
@@ -93,13 +94,17 @@ impl<'a> Batch<'a> {
         Batch { rows, wanted, readers }
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+    }
+
     /// Reads the next wanted rows, and adds their values to the rows that need them. Removes the rows that
     /// are then complete from the batch, and returns them.
-    async fn look_up(&mut self, target: &Target<'_>) -> Result<Vec<ReplayedRow>> {
-        let Some(enricher) = &target.map.enricher else { return Ok(mem::take(&mut self.rows)) };
+    pub(super) async fn look_up(&mut self, sources: &Sources, view: &MapView) -> Result<Vec<ReplayedRow>> {
+        let Some(enricher) = &view.enricher else { return Ok(mem::take(&mut self.rows)) };
 
         // The host returns only as many rows as fit into a bounded amount of memory.
-        let found = target.pass.retry(|| target.pass.host.read_rows(&self.wanted)).await?;
+        let found = sources.retry(|| sources.host.read_rows(&self.wanted)).await?;
         let count = found.len().min(self.wanted.len());
         self.wanted.drain(..count);
 

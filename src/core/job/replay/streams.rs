@@ -34,7 +34,7 @@ use super::{
 };
 use crate::job::pace::TimeSlice;
 
-/// The streams are spilled early if their memory is refused, but not below this many bytes: the runs would be
+/// The streams are spilled early if the node lacks their memory, but not below this many bytes: the runs would be
 /// too many to merge.
 const MIN_RUN_BYTES: usize = 1 << 20;
 /// The most memory for the filter of the spilled streams, in bytes.
@@ -216,23 +216,40 @@ impl Streams {
 
     /// Adds the read of the row with this index and key. The reads determine which events
     /// [`add_event`](Self::add_event) keeps, so they must be added first.
-    pub(super) fn add_read(&mut self, id: &StreamId, position: Position, key: &[u8], row: u32) {
-        self.push_read(id, position, 0, row, key);
+    ///
+    /// The `carried` bytes come out with the read, in the place of an event.
+    pub(super) fn add_read(
+        &mut self,
+        id: &StreamId,
+        position: Position,
+        key: &[u8],
+        row: u32,
+        carried: &[u8],
+    ) {
+        self.push_read(id, position, 0, row, key, carried);
     }
 
     /// Like [`add_read`](Self::add_read), for a reader from outside the stream's map. It sees only the events
     /// that arrived strictly before it: its *rank* among the items with its arrival is below that of any
     /// event.
-    pub(super) fn add_outside_read(&mut self, id: &StreamId, position: Position, row: u32) {
+    pub(super) fn add_outside_read(&mut self, id: &StreamId, position: Position, row: u32, carried: &[u8]) {
         let rank = if Mutant::ReplayedLookupSeesTies.is_on() { i64::MAX } else { -1 };
-        self.push_read(id, position, rank, row, &[]);
+        self.push_read(id, position, rank, row, &[], carried);
     }
 
-    fn push_read(&mut self, id: &StreamId, position: Position, rank: i64, row: u32, key: &[u8]) {
+    fn push_read(
+        &mut self,
+        id: &StreamId,
+        position: Position,
+        rank: i64,
+        row: u32,
+        key: &[u8],
+        carried: &[u8],
+    ) {
         let major = self.order.major(position);
         let Some(stream) = self.open(id) else { return };
         stream.last_read = stream.last_read.max(Some(major));
-        self.bytes += stream.push(position, rank, Role::Read(row), key, &[]);
+        self.bytes += stream.push(position, rank, Role::Read(row), key, carried);
 
         self.last_read = self.last_read.max(major);
         let first_read = self.first_reads.entry(id.0).or_insert(position.time);
@@ -298,9 +315,9 @@ impl Streams {
     /// If the temporary file cannot be written, or the node has hardly any memory left.
     pub(in crate::job) async fn make_room(&mut self) -> Result<()> {
         let filter_bytes = self.spilled.as_ref().map_or(0, StreamFilter::bytes);
-        if let Err(refusal) = self.runs.scratch.reserve(self.bytes + filter_bytes) {
+        if let Err(error) = self.runs.scratch.reserve(self.bytes + filter_bytes) {
             if self.bytes < MIN_RUN_BYTES {
-                return Err(refusal);
+                return Err(error);
             }
             self.budget = self.budget.min(self.bytes / 2);
         }
@@ -532,11 +549,15 @@ impl Stream {
         unseen
     }
 
-    /// Returns the role, the event time, the key of the row and the event of each item. The event of a read
-    /// is empty. After [`Stream::sort`], the earliest item comes first.
+    /// Returns the role, the event time, the key of the row and the event of each item. In the place of an
+    /// event, a read has the bytes that it carries. After [`Stream::sort`], the earliest item comes first.
     pub(in crate::job) fn items(&self) -> impl Iterator<Item = (Role, Timestamp, &[u8], Event<'_>)> {
-        self.items.iter().map(|Item { position, role, key, end, .. }| {
-            (*role, position.time, &self.arena[key.clone()], Event(&self.arena[key.end..*end]))
-        })
+        (0..).map_while(|index| self.item(index))
+    }
+
+    /// Returns one of the [items](Self::items); `None` beyond the last.
+    pub(super) fn item(&self, index: usize) -> Option<(Role, Timestamp, &[u8], Event<'_>)> {
+        let Item { position, role, key, end, .. } = self.items.get(index)?;
+        Some((*role, position.time, &self.arena[key.clone()], Event(&self.arena[key.end..*end])))
     }
 }

@@ -5,6 +5,8 @@
 //! replays the events of a sample of the entities, in the order in which they became known. The events of one
 //! entity and the reads of its rows form a *stream*. For each read, the recomputed features are compared with
 //! those in the row. Nothing is written: the differences go into the job's report.
+//!
+//! If the map has an archive, the rows that have left memory are compared too.
 
 use embergrid_base::row::{CORRECTED, RowRef, Scalar};
 use embergrid_catalog::JobPart;
@@ -21,8 +23,8 @@ use crate::{
         replay::{
             lookups::lookups_reading,
             read_partitions,
-            streams::{Order, Role, Stream, StreamId, Streams},
-            windows::{ReplayedRow, WindowReplay},
+            streams::{Order, Stream, StreamId, Streams},
+            windows::{Read, ReplayedRow, Step, WindowReplay},
         },
     },
     partition::{Barrier, MapView, ReplayMode},
@@ -33,23 +35,26 @@ use crate::{
 pub(in crate::job) async fn verify(pass: &Pass, open: &[PartitionId]) -> Result<()> {
     let view = pass.map()?;
     let mut replay = WindowReplay::new(view.clone(), ReplayMode::Recompute)?;
+    if view.map.archive.is_some() {
+        replay = replay.with_archived_reads();
+    }
     let (targets, others) = read_partitions(pass, open, &mut replay).await?;
 
-    // All windows are computed, as in a recompute, but in the order in which the grid came to know the events.
+    // All windows are computed, as in a recompute, but in the order in which the grid came to know the
+    // events.
     let streams = Streams::new(pass.host.scratch(), pass.budget, Order::Knowledge);
-    let mut streams = replay.collect(pass, &others, streams.of_sample(sampled_hashes(pass)?)).await?;
+    let mut streams =
+        replay.collect(&pass.sources(), &others, streams.of_sample(sampled_hashes(pass)?)).await?;
 
     let mut features = feature_columns(view);
     features.extend(looked_up_columns(&pass.view, view));
     let mut check = RowCheck { view, outcomes: Outcomes::new(view), slice: TimeSlice::default() };
-    while let Some((id, mut stream)) = streams.next().await? {
-        replay.fold(&id, &mut stream).await;
-
+    while let Some((id, stream)) = streams.next().await? {
         let Some(features) = features.get(&id.0) else { continue };
         // The precision of looked-up windows depends on the settings of the map that keeps them.
         let Some(keeper) = pass.view.maps.get(&id.0.owner()) else { continue };
         let times = EventTimes::new(keeper, replay.has_horizon(id.0));
-        check.compare_stream(&replay, &id, &stream, features, times).await?;
+        check.compare_stream(&mut replay, &id, stream, features, times).await?;
     }
 
     // Count the rows of each partition for its report, and note how many of them a user has corrected since
@@ -58,13 +63,16 @@ pub(in crate::job) async fn verify(pass: &Pass, open: &[PartitionId]) -> Result<
     let mut findings = outcomes.into_findings();
     let schema = replay.schema().clone();
     let corrected = schema.require(CORRECTED)?;
+    let mut archived = replay.archived_readers.take().unwrap_or_default();
+    findings.corrected_rows += archived.corrected;
     let mut parts = Vec::new();
     for (target, rows) in targets.iter().zip(replay.into_partitions()) {
         // The results are void if the map has changed meanwhile, or an erasure has removed rows that they
         // quote. This barrier then fails, and the pass starts over.
         target.barrier(Barrier::Definition).await?;
 
-        let mut part = JobPart::new(target.partition);
+        let mut part =
+            archived.parts.remove(&target.partition).unwrap_or_else(|| JobPart::new(target.partition));
         for ReplayedRow { record, values } in rows {
             let row = RowRef::trusted(&schema, record.value())?;
             if !row.is_null(corrected) {
@@ -88,27 +96,33 @@ struct RowCheck<'a> {
 }
 
 impl<'a> RowCheck<'a> {
-    /// Compares the stored and the recomputed features of every row that reads from a stream. The replay must
-    /// have folded the stream already.
+    /// Folds a stream, and compares the stored and the recomputed features of every row that reads from it.
     async fn compare_stream(
         &mut self,
-        replay: &WindowReplay,
+        replay: &mut WindowReplay,
         id: &StreamId,
-        stream: &Stream,
+        stream: Stream,
         features: &[FeatureColumn<'a>],
         mut times: EventTimes,
     ) -> Result<()> {
-        for (role, time, ..) in stream.items() {
+        let mut fold = replay.begin_fold(id.clone(), stream);
+        while let Some(step) = replay.step(&mut fold).await? {
             self.slice.spend(0).await;
 
             // The times of the events before a read tell whether its values must be exact or may be
             // approximate.
-            let Role::Read(index) = role else {
-                times.add(time.0);
-                continue;
+            let Read { index, time, archived } = match step {
+                Step::Read(read) => read,
+                Step::Event(time) => {
+                    times.add(time.0);
+                    continue;
+                }
             };
 
-            let row = replay.row(index);
+            let row = match &archived {
+                Some(archived) => &archived.row,
+                None => replay.row(index),
+            };
             let Some(Ok(values)) = &row.values else { continue };
             let served = RowRef::trusted(replay.schema(), row.record.value())?;
             let recomputed = RowRef::trusted(replay.schema(), values)?;

@@ -55,14 +55,15 @@ pub(in crate::job) async fn verify(pass: &Pass, open: &[PartitionId]) -> Result<
     };
 
     // The events of a section, the windows of another entity, are in all partitions. Those of the map's own
-    // entity are in the partition of its window state, so these are compared one partition at a time.
+    // entity are in the partition of its window state, so these are compared one partition at a time, unless
+    // each would take a scan of the archive.
     if !sections.is_empty() {
-        let all: Vec<_> = (0..pass.partition_count).map(PartitionId).collect();
-        check.compare_partitions(open, sections, &all).await?;
+        check.compare_partitions(open, sections).await?;
     }
     if has_own_features {
-        for partition in open.chunks(1) {
-            check.compare_partitions(partition, vec![view.map.id], partition).await?;
+        let at_once = if view.map.archive.is_some() { open.len() } else { 1 };
+        for partitions in open.chunks(at_once) {
+            check.compare_partitions(partitions, vec![view.map.id]).await?;
         }
     }
 
@@ -97,27 +98,14 @@ struct Rebuilt<'a> {
 }
 
 impl<'a> StateCheck<'a> {
-    /// Compares the window states in `partitions` that belong to `ids`, the map or its sections. Their events
-    /// come from the rows in the partitions `sources`.
-    async fn compare_partitions(
-        &mut self,
-        partitions: &[PartitionId],
-        ids: Vec<MapId>,
-        sources: &[PartitionId],
-    ) -> Result<()> {
+    /// Compares the window states in `partitions` that belong to `ids`, the map or its sections.
+    async fn compare_partitions(&mut self, partitions: &[PartitionId], ids: Vec<MapId>) -> Result<()> {
         let pass = self.pass;
         let is_backfill = false;
         let rebuild = Rebuild::new(RebuildScope::new(ids, &[]), is_backfill, pass.budget);
         let streams = Streams::new(pass.host.scratch(), pass.budget, Order::EventTime);
         let collected = collect(pass, partitions, &rebuild, streams.of_sample(self.hashes.clone())).await?;
-        let Some(Collected { journals, parts, mut streams }) = collected else { return Ok(()) };
-
-        // The horizons are fetched after the rows were read, so that they cover the rows that have expired
-        // meanwhile.
-        let mut horizons = Horizons::default();
-        for source in sources {
-            horizons.merge(&pass.horizons(*source).await?);
-        }
+        let Some(Collected { journals, parts, horizons, mut streams }) = collected else { return Ok(()) };
 
         for Journalled { target, journal, .. } in journals {
             self.compare_streams(&target, &journal, &mut streams, &horizons).await?;
@@ -216,8 +204,8 @@ impl<'a> StateCheck<'a> {
         let layout = &*plan.layout;
 
         // The live state has all `earlier` events. It may have any prefix of the `later` ones.
-        let earlier = unseen(&before.events, Some(&pulled), layout);
-        let later = unseen(&after.events, None, layout);
+        let earlier = unseen(&before.events, Some(&pulled), layout, target.map);
+        let later = unseen(&after.events, None, layout, target.map);
 
         // Both states are read at the time of the entity's last event, when its windows hold the most. That
         // event may be a reversal, which takes a label back.

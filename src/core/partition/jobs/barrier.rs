@@ -48,7 +48,6 @@ impl WritePath<'_> {
                     return Err(outdated());
                 }
             }
-            Barrier::Unexpired(id) => self.check_unexpired(known, id)?,
             Barrier::Delivered(upto) => {
                 if !self.log.maintenance.outbox.has_delivered(known.map.id, upto.version) {
                     return Err(Error::unavailable(

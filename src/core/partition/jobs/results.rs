@@ -70,7 +70,7 @@ impl WritePath<'_> {
             JobWork::OpenJournal(rebuild) => self.open_journal(&map, &rebuild),
             JobWork::ReadJournal(rebuild, positions) => self.read_journal(&map, &rebuild, &positions),
             JobWork::Swap { rebuild, states, allowance } => self.swap(&map, &rebuild, &states, allowance),
-            JobWork::Activate => self.activate(&map),
+            JobWork::Activate(horizon) => self.activate(&map, horizon),
             JobWork::Archive(step) => self.archive(&map, step),
             JobWork::Erase(eraser, step) => self.erase(&map, &eraser, step),
             JobWork::RestoreRows(table, rows) => self.restore_rows(&map, table, rows),

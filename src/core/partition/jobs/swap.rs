@@ -26,7 +26,7 @@ use crate::{
     partition::{
         messages::{
             barrier::Barrier,
-            rebuild::{JournalPosition, JournalReading, Rebuild, RebuiltState},
+            rebuild::{JournalPosition, JournalReading, Rebuild, RebuiltState, SeedHorizon},
             reply::WorkReply,
         },
         queues::journal::journalled,
@@ -48,10 +48,11 @@ impl WritePath<'_> {
     pub(super) fn open_journal(&mut self, known: &MapView, rebuild: &Arc<Rebuild>) -> Result<BatchChanges> {
         let reached = self.barrier(known, Barrier::Definition)?;
 
-        // The first `ready` series are complete. Any others were added, and wait for their backfill.
+        // The first `ready` series are complete. Any others were added, and wait for their backfill. For
+        // sections, the catalog says so, and the job has looked there.
         let definition = self.log.head.definition(known.map.id)?;
         let are_all_ready = definition.ready == definition.layout.series();
-        if rebuild.is_backfill && are_all_ready {
+        if rebuild.is_backfill && rebuild.scope.ids == [known.map.id] && are_all_ready {
             return Ok(BatchChanges::default());
         }
 
@@ -123,7 +124,12 @@ impl WritePath<'_> {
             // A backfill replaces only the series that are not ready, and a rebuild the whole state.
             let caught_up =
                 with_events(&definition.layout, state, journalled(missing).map(|(_, event)| event));
-            let change = if rebuild.is_backfill { WindowChange::Backfill } else { WindowChange::Restore };
+            let ready_in_section = ready_in_section(known, *id);
+            let change = |state| match ready_in_section {
+                _ if !rebuild.is_backfill => WindowChange::Restore(state),
+                Some(ready) => WindowChange::BackfillSection(state, ready),
+                None => WindowChange::Backfill(state),
+            };
             self.admit_replacement(*id, definition, &caught_up, change);
             changes.push(Change::Window { map: *id, change: change(caught_up) });
         }
@@ -131,7 +137,7 @@ impl WritePath<'_> {
     }
 
     /// The changes that end a backfill: all series of the map become ready.
-    pub(super) fn activate(&self, known: &MapView) -> Result<BatchChanges> {
+    pub(super) fn activate(&self, known: &MapView, horizon: SeedHorizon) -> Result<BatchChanges> {
         let view = self.amendable(known)?;
         let map = view.map.id;
         let before = self.log.head.definition(map)?;
@@ -141,7 +147,7 @@ impl WritePath<'_> {
         // The added series lack the events of the rows that have expired so far. The same entry records the
         // latest time of those events, the seed horizon.
         let mut changes: Changes = SmallVec::from([Change::Define { map, definition }]);
-        changes.extend(self.record_seed_horizon(view, before.ready));
+        changes.extend(self.record_seed_horizon(view, before.ready, horizon));
         Ok(BatchChanges::new(changes))
     }
 
@@ -152,7 +158,7 @@ impl WritePath<'_> {
         id: MapId,
         definition: &Arc<Definition>,
         state: &Record,
-        change: fn(Record) -> WindowChange,
+        change: impl FnOnce(Record) -> WindowChange,
     ) {
         let WritePath { log, table, .. } = self;
 
@@ -169,6 +175,12 @@ impl WritePath<'_> {
         let latest = log.head.entities.latest(&log.state.store, id, state.key());
         log.head.entities.admit(id, Fold::new(latest, replacement, definition.clone()));
     }
+}
+
+/// The number of leading series that are ready in the section `id` of a map; `None` for the map's own entity.
+fn ready_in_section(view: &MapView, id: MapId) -> Option<usize> {
+    let (_, plan) = view.plans().find(|(of, _)| *of == id && id != view.map.id)?;
+    Some(plan.series_upto(view.map.enrichment.ready))
 }
 
 /// The record of a window state with these events folded in.

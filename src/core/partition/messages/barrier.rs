@@ -6,7 +6,7 @@
 //!
 //! Numbered rules are those of `src/docs/internals/protocol.md`.
 
-use embergrid_types::{JobId, MapId, RowVersion};
+use embergrid_types::{JobId, RowVersion};
 use serde::{Deserialize, Serialize};
 
 /// The position at which a primary has reached a barrier.
@@ -29,9 +29,6 @@ pub enum Barrier {
     Definition,
     /// The map's events from before an earlier barrier are delivered to the partitions of their entities.
     Delivered(BarrierPosition),
-    /// No row has expired that these windows still count: those of a map, or of a section, its windows over
-    /// another entity. Otherwise the reply is `invalid`.
-    Unexpired(MapId),
     /// No condition. The reply has the [horizons](crate::partition::WorkReply::Horizons) of the map's
     /// windows: the latest event times among its expired rows.
     Horizons,

@@ -20,7 +20,7 @@ use super::{
     amendment::{Amendment, Rebase},
     archive::ArchiveStep,
     barrier::Barrier,
-    rebuild::{JournalPosition, Rebuild, RebuiltState},
+    rebuild::{JournalPosition, Rebuild, RebuiltState, SeedHorizon},
 };
 use crate::{
     partition::{request::ReplyTo, view::MapView},
@@ -67,7 +67,7 @@ pub enum JobWork {
         allowance: usize,
     },
     /// Makes the added rolling features ready for new rows.
-    Activate,
+    Activate(SeedHorizon),
     /// A step of the map's archiver. It is taken at the memory limit too.
     Archive(ArchiveStep),
     /// A step of an erasure. It is taken at the memory limit too.

@@ -10,7 +10,7 @@
 use std::sync::{Arc, atomic::AtomicUsize};
 
 use embergrid_catalog::RebuildScope;
-use embergrid_types::{Key, MapId};
+use embergrid_types::{Key, MapId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::store::Record;
@@ -34,6 +34,15 @@ impl Rebuild {
     pub(crate) fn new(scope: RebuildScope, is_backfill: bool, max_bytes: usize) -> Self {
         Rebuild { scope, is_backfill, max_bytes, total_bytes: Arc::default() }
     }
+}
+
+/// The latest event time among the rows that a backfill has not brought into the added series.
+#[derive(Clone, Copy, Debug)]
+pub enum SeedHorizon {
+    /// It has read the rows in memory, and so lacks those that have expired in the partition.
+    Partition,
+    /// It has read the map's archive, and lacks the events up to this time, if any.
+    Archive(Option<Timestamp>),
 }
 
 /// A place in the journalled events of one window state.

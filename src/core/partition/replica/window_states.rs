@@ -56,6 +56,9 @@ pub enum WindowChange {
     /// The values that came from erased entities are erased. The record holds the packed provenance tags of
     /// those entities (rule 95).
     Erase(Record),
+    /// Like `Backfill`, for a section, in which this many leading series are ready. Its definition does not
+    /// say that.
+    BackfillSection(Record, usize),
 }
 
 impl WindowChange {
@@ -64,6 +67,7 @@ impl WindowChange {
         let (WindowChange::Event(record)
         | WindowChange::Events(record)
         | WindowChange::Backfill(record)
+        | WindowChange::BackfillSection(record, _)
         | WindowChange::Drop(record)
         | WindowChange::Erase(record)
         | WindowChange::Restore(record)) = self;
@@ -77,6 +81,9 @@ impl WindowChange {
             WindowChange::Event(event) => window_state.fold(layout, Event(event.value())),
             WindowChange::Events(events) => window_state.fold_all(layout, Events(events.value())),
             WindowChange::Backfill(rebuilt) => {
+                window_state.backfill(layout, *ready, WindowState(rebuilt.value()))
+            }
+            WindowChange::BackfillSection(rebuilt, ready) => {
                 window_state.backfill(layout, *ready, WindowState(rebuilt.value()))
             }
             WindowChange::Drop(_) => Vec::new(),

@@ -12,7 +12,8 @@
 //!
 //! When features of the map's own entity are added, their backfill ends by copying the horizon of the event
 //! time. Their window states lack the events up to that time, but have all that expire afterwards, so the
-//! copy does not rise with later expiries.
+//! copy does not rise with later expiries. A backfill that has read the map's archive brings the horizon of
+//! that instead.
 //!
 //! Numbered rules are those of `src/docs/internals/protocol.md`.
 
@@ -23,7 +24,7 @@ use embergrid_definitions::{
     enrich::{Coverage, NamedWindows},
     rolling::{Features, Horizons, Plan},
 };
-use embergrid_types::{Error, MapId, Result, Timestamp};
+use embergrid_types::{MapId, Timestamp};
 
 use super::WritePath;
 use crate::{
@@ -32,7 +33,7 @@ use crate::{
             log_writer::{LogWriter, NewEntry},
             positions::Positions,
         },
-        messages::effect::Effect,
+        messages::{effect::Effect, rebuild::SeedHorizon},
         replica::{
             entry::Change,
             positions::{Monotonic, key_of},
@@ -86,8 +87,7 @@ impl WritePath<'_> {
             }
             let Some(time_ms) = rows().filter_map(|row| row.i64(index)).max() else { continue };
 
-            // Zero would mean that nothing has expired, so times before 1970 are rounded up too.
-            let seconds: Seconds = time_ms.min(latest_ms).max(1).unsigned_abs().div_ceil(1_000);
+            let seconds = seconds_of(time_ms.min(latest_ms));
             if let Some((change, _)) =
                 positions.raise(map.delivery_watermarks(), column_id(schema, index), &seconds)
             {
@@ -108,13 +108,21 @@ impl WritePath<'_> {
         horizons
     }
 
-    /// The changes that copy the present horizon for the series of the map's own entity from `first` on,
+    /// The changes that copy the horizon for the series of the map's own entity from `first` on,
     /// whose backfill ends now.
-    pub(crate) fn record_seed_horizon(&self, view: &MapView, first: usize) -> Vec<Change> {
+    pub(crate) fn record_seed_horizon(
+        &self,
+        view: &MapView,
+        first: usize,
+        horizon: SeedHorizon,
+    ) -> Vec<Change> {
         let Some(plan) = &view.rolling else { return Vec::new() };
         let positions = Positions(&self.log);
         let table = view.map.id.delivery_watermarks();
-        let expired: Seconds = positions.get(table, column_id(&plan.schema, plan.time));
+        let expired: Seconds = match horizon {
+            SeedHorizon::Partition => positions.get(table, column_id(&plan.schema, plan.time)),
+            SeedHorizon::Archive(time) => time.map_or(0, |time| seconds_of(time.0)),
+        };
 
         let mut changes = Vec::new();
         for series in plan.additions() {
@@ -126,25 +134,6 @@ impl WritePath<'_> {
             }
         }
         changes
-    }
-
-    /// Fails if an event that is not too late could still count a row that has expired here. A rebuild would
-    /// lose that row. `id` names the windows: those of the map, or of a *section*, its windows over another
-    /// entity.
-    pub(crate) fn check_unexpired(&self, view: &MapView, id: MapId) -> Result<()> {
-        let behind = || Error::unavailable("this node does not know the map's latest definition yet");
-        let definition = self.log.head.definitions.get(&id).ok_or_else(behind)?;
-        time_column(view, id).ok_or_else(behind)?;
-
-        let horizon_ms = newest_expired(&self.log, view, id).map_or(0, |time| time.0);
-        let until = Timestamp(definition.layout.reach_ms().saturating_add(horizon_ms));
-        if until <= self.log.env.now.wall.known()? {
-            return Ok(());
-        }
-        Err(Error::invalid(format!(
-            "rows may have expired that the windows count until {until}; `embergrid job rebuild MAP \
-             --force` rebuilds without them"
-        )))
     }
 }
 
@@ -213,6 +202,12 @@ pub fn read_coverage<'a>(
 /// The horizon with this id, if it has ever been raised.
 fn read_watermark(log: &LogWriter<'_>, map: MapId, id: u64) -> Option<Timestamp> {
     horizon_of(Positions(log).get(map.delivery_watermarks(), id))
+}
+
+/// The stored form of a horizon.
+fn seconds_of(time_ms: i64) -> Seconds {
+    // Zero would mean that nothing has expired, so times before 1970 are rounded up too.
+    time_ms.max(1).unsigned_abs().div_ceil(1_000)
 }
 
 /// The time of a stored horizon; none if no row has expired.

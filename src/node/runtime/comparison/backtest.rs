@@ -92,14 +92,7 @@ impl JobCall for TestPage {
             let last = if cursor.remaining() > 0 { rows.last() } else { None };
             page.position = last.map(|row| Key::from_packed(row.key())).transpose()?;
 
-            let node = shared.clone();
-            let backtest = backtest.clone();
-            let count = rows.len();
-            let work = move || {
-                let (added, cost) = measured(|| page.add(&node.models, &backtest, rows));
-                added.map(|()| (page, BatchSize::after(count, cost, BATCH_TIME)))
-            };
-            (page, size) = shared.in_background(work).await??;
+            (page, size) = page.with_batch(grid, &backtest, rows).await?;
 
             if page.position.is_none() || page.rows >= PAGE_ROWS || grid.mono_us() >= until_us {
                 return Ok(page);
@@ -121,7 +114,48 @@ impl TestPage {
     }
 }
 
+/// Tests rows that this node has read itself, from an archive.
+pub(crate) struct LocalTest {
+    backtest: Arc<Backtest>,
+    size: BatchSize,
+}
+
+impl LocalTest {
+    pub(crate) fn new(backtest: Backtest) -> Self {
+        LocalTest { backtest: Arc::new(backtest), size: BatchSize::default() }
+    }
+
+    /// Returns the results of some rows.
+    pub(crate) async fn page(&mut self, grid: &Grid, mut rows: &[Record]) -> Result<Page> {
+        let mut page = Page::default();
+        while !rows.is_empty() {
+            let (batch, rest) = rows.split_at(self.size.rows().min(rows.len()));
+            (page, self.size) = page.with_batch(grid, &self.backtest, batch.to_vec()).await?;
+            rows = rest;
+        }
+        Ok(page)
+    }
+}
+
 impl Page {
+    /// Adds the results of one batch, which it computes on the score pool. Also returns the size for the next
+    /// batch.
+    async fn with_batch(
+        mut self,
+        grid: &Grid,
+        backtest: &Arc<Backtest>,
+        rows: Vec<Record>,
+    ) -> Result<(Page, BatchSize)> {
+        let node = grid.inner.shared.clone();
+        let backtest = backtest.clone();
+        let count = rows.len();
+        let work = move || {
+            let (added, cost) = measured(|| self.add(&node.models, &backtest, rows));
+            added.map(|()| (self, BatchSize::after(count, cost, BATCH_TIME)))
+        };
+        grid.inner.shared.in_background(work).await?
+    }
+
     /// Runs both sides on those of `rows` that the backtest selects, and adds the results to the page.
     fn add(&mut self, models: &Models, backtest: &Backtest, rows: Vec<Record>) -> Result<()> {
         let pairing = &backtest.pairing;

@@ -5,5 +5,5 @@ mod backtest;
 mod batch;
 mod shadow;
 
-pub(super) use backtest::{FailedStep, Page, TestPage, compile_backtest};
+pub(super) use backtest::{FailedStep, LocalTest, Page, TestPage, compile_backtest};
 pub(super) use shadow::Shadows;

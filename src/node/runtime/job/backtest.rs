@@ -4,15 +4,19 @@
 //! The primary of the job's *home* partition asks all partitions for their results page by page, and adds
 //! them up. It stores the final report in the catalog. Errors are left out of it, because they may quote
 //! rows, and are reproduced when the report is read.
+//!
+//! If the map has an archive, that node reads the whole history from there and tests the rows itself.
 
 use std::{collections::BTreeMap, mem};
 
 use embergrid_api::{report::comparison::Comparison, resource::Json};
+use embergrid_base::topology::partition_of_packed;
 use embergrid_catalog::{JobPart, MAX_BACKTEST_BYTES};
 use embergrid_control::try_blocking;
 use embergrid_core::{
     comparison::{MAX_SAMPLE_ROWS, Point},
-    job::Pass,
+    job::{HistorySink, HostFuture, Pass, read_history},
+    store::Record,
 };
 use embergrid_types::{Class, Error, JobId, PartitionId, Result, RowVersion};
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -25,11 +29,11 @@ use super::{
 };
 use crate::runtime::{
     Grid,
-    comparison::{FailedStep, TestPage, compile_backtest},
+    comparison::{FailedStep, LocalTest, TestPage, compile_backtest},
 };
 
-const NOT_KEPT: &str = "the error is not kept, and its row or the binding has changed, or the map has had an \
-    erasure: run the backtest again";
+const NOT_KEPT: &str = "the error is not kept, and its row has changed or left memory, the binding has \
+    changed, or the map has had an erasure: run the backtest again";
 
 /// The result in the catalog. An error may quote its row, so only the row's partition and version are kept.
 /// The row is tested again whenever the report is read.
@@ -44,15 +48,23 @@ struct Stored {
 pub(super) async fn run(grid: &Grid, pass: &Pass, home: PartitionId, sums: &BacktestSums) -> Result<JobPart> {
     let backtest = compile_backtest(&grid.catalog(), &pass.job);
     // The sample of scores may take a quarter of the pass's memory budget.
-    let sum = sums.open(pass.job.id, MAX_SAMPLE_ROWS.min(pass.budget / 4 / size_of::<Point>()));
+    let capacity = MAX_SAMPLE_ROWS.min(pass.budget / 4 / size_of::<Point>());
+    let sum = sums.open(pass.job.id, capacity);
 
-    // Two batches for each core keep the score pools busy.
-    let partitions = stream::iter(Vec::from_iter(grid.partitions()));
-    let width = 2 * grid.parallelism() * (grid.others().len() + 1);
-    let tested =
-        partitions.map(Ok).try_for_each_concurrent(width, |at| test(grid, pass, home, at, &sum)).await;
+    let mut archived_rows = 0;
+    let tested = if pass.map()?.map.archive.is_some() {
+        // A scan of an archive cannot go on where another has stopped.
+        *sum.lock() = Sum::new(capacity);
+        test_archive(grid, pass, home, &sum).await.map(|rows| archived_rows = rows)
+    } else {
+        // Two batches for each core keep the score pools busy.
+        let partitions = stream::iter(Vec::from_iter(grid.partitions()));
+        let width = 2 * grid.parallelism() * (grid.others().len() + 1);
+        partitions.map(Ok).try_for_each_concurrent(width, |at| test(grid, pass, home, at, &sum)).await
+    };
 
-    let last = part(home, &sum.lock());
+    let mut last = part(home, &sum.lock());
+    last.tally.done += archived_rows;
     // The sum is copied, not taken, because the job may yet be paused.
     let Sum { summary, sample, failed_rows, .. } = sum.lock().clone();
     let report = move || storable(tested.and(backtest)?.report(&summary, sample)?);
@@ -88,9 +100,7 @@ async fn test(
     let job = pass.job.id;
     while grid.is_here(home) {
         let from = sum.lock().position(partition);
-        if sum.lock().failed_rows.contains_key(&FailedStep::Selection) {
-            return Err(Error::invalid("the condition or the label has failed on a row").hint(NOT_KEPT));
-        }
+        check_selection(&sum.lock())?;
         if from.is_finished {
             if partition != home {
                 pass.host.report(part(partition, &sum.lock()));
@@ -103,7 +113,63 @@ async fn test(
             .await?;
         sum.lock().add(partition, &from, page);
     }
-    Err(Error::unavailable("the backtest has moved to another node"))
+    Err(moved())
+}
+
+/// Adds all events in the map's archive to the sum, and returns their number.
+async fn test_archive(grid: &Grid, pass: &Pass, home: PartitionId, sum: &Mutex<Sum>) -> Result<u64> {
+    let test = LocalTest::new(compile_backtest(&grid.catalog(), &pass.job)?);
+    let mut sink = ArchiveTest { grid, pass, home, test, sum, rows: 0 };
+    let recomputes = false;
+    read_history(&pass.sources(), pass.job.map, recomputes, pass.budget / 2, &mut sink).await?;
+
+    for partition in grid.partitions().filter(|partition| *partition != home) {
+        pass.host.report(JobPart::new(partition));
+    }
+    Ok(sink.rows)
+}
+
+/// Tests the rows of an archive as they are read, for as long as this node leads the home partition.
+struct ArchiveTest<'a> {
+    grid: &'a Grid,
+    pass: &'a Pass,
+    home: PartitionId,
+    test: LocalTest,
+    sum: &'a Mutex<Sum>,
+    /// The number of rows so far.
+    rows: u64,
+}
+
+impl HistorySink for ArchiveTest<'_> {
+    fn take(&mut self, rows: Vec<Record>) -> HostFuture<'_, ()> {
+        Box::pin(async move {
+            if !self.grid.is_here(self.home) {
+                return Err(moved());
+            }
+            let page = self.test.page(self.grid, &rows).await?;
+            self.rows += page.rows;
+
+            let partition_of = |version| match rows.iter().find(|row| row.row_version() == version) {
+                Some(row) => partition_of_packed(row.key(), self.pass.partition_count),
+                None => self.home,
+            };
+            let mut sum = self.sum.lock();
+            sum.merge(page, partition_of);
+            check_selection(&sum)
+        })
+    }
+}
+
+/// Fails if the condition or the label has failed on a row, which ends the backtest.
+fn check_selection(sum: &Sum) -> Result<()> {
+    if sum.failed_rows.contains_key(&FailedStep::Selection) {
+        return Err(Error::invalid("the condition or the label has failed on a row").hint(NOT_KEPT));
+    }
+    Ok(())
+}
+
+fn moved() -> Error {
+    Error::unavailable("the backtest has moved to another node")
 }
 
 /// The progress report of a partition, with the number of its rows that were tested.

@@ -62,7 +62,7 @@ impl BacktestSums {
 }
 
 impl Sum {
-    fn new(capacity: usize) -> Self {
+    pub(super) fn new(capacity: usize) -> Self {
         Sum {
             summary: Default::default(),
             sample: Sample::new(capacity),
@@ -81,11 +81,17 @@ impl Sum {
         if self.position(partition) == *from {
             let rows = from.rows + page.rows;
             let is_finished = page.position.is_none();
-            self.positions.insert(partition, Position { rows, after: page.position, is_finished });
-            self.failed_rows
-                .extend(page.errors.iter().map(|(source, (row, _))| (*source, (partition, *row))));
-            self.summary.merge(&page.summary);
-            self.sample.extend(page.points);
+            self.positions.insert(partition, Position { rows, after: page.position.clone(), is_finished });
+            self.merge(page, |_| partition);
         }
+    }
+
+    /// Adds the results of a page. `partition_of` finds the partition of a row that has failed.
+    pub(super) fn merge(&mut self, page: Page, partition_of: impl Fn(RowVersion) -> PartitionId) {
+        for (source, (row, _)) in page.errors {
+            self.failed_rows.insert(source, (partition_of(row), row));
+        }
+        self.summary.merge(&page.summary);
+        self.sample.extend(page.points);
     }
 }

@@ -17,7 +17,7 @@ use std::{
 
 use embergrid_api::report::job::JobState;
 use embergrid_catalog::{Catalog, Job, JobChange};
-use embergrid_core::job::{Host, Pass};
+use embergrid_core::job::{Pass, ReadHost};
 use embergrid_types::{Error, JobId, PartitionId, Result};
 use futures_util::{FutureExt, StreamExt, stream};
 use tokio::{
@@ -75,6 +75,7 @@ pub(in crate::runtime) async fn run(grid: Grid) {
                     grid: grid.clone(),
                     job: job.clone(),
                     finished: Default::default(),
+                    scan: Default::default(),
                     sums: sums.clone(),
                 };
                 let swept = sweep(Arc::new(host), open, &shares, failing.remove(&id));
@@ -107,9 +108,10 @@ async fn sweep(
     shares: &Semaphore,
     since_us: Option<u64>,
 ) -> Option<u64> {
-    let Job { id, round, stage, .. } = &*host.job;
+    let Job { id, round, .. } = &*host.job;
     let mut catalogs = host.grid.follow();
-    let groups = open.chunks(if stage.spans_node() { open.len() } else { 1 });
+    let spans_node = host.grid.catalog().spans_node(&host.job);
+    let groups = open.chunks(if spans_node { open.len() } else { 1 });
     let passes = stream::iter(Vec::from_iter(groups.map(|group| run_pass(&host, group.to_vec(), shares))));
     let passes = passes.buffer_unordered(slots(&host.grid));
 
@@ -150,7 +152,7 @@ async fn sweep(
 async fn run_pass(host: &Arc<NodeHost>, partitions: Vec<PartitionId>, shares: &Semaphore) -> Result<()> {
     let NodeHost { grid, job, .. } = &**host;
     // The passes of all jobs share one memory budget. One that spans the node takes all of it.
-    let taken = if job.stage.spans_node() { slots(grid) } else { 1 };
+    let taken = if grid.catalog().spans_node(job) { slots(grid) } else { 1 };
     let _permit = if job.stage.holds_events() { shares.acquire_many(taken as u32).await.ok() } else { None };
 
     // The catalog shows a stage before the partitions have switched to the definition that has begun it, so

@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
-use embergrid_catalog::{Command, Job, JobChange, JobPart};
+use embergrid_catalog::{Command, Job, JobChange, JobPart, ScanProgress};
 use embergrid_core::{
     archive::{ArchiveReader, Selection},
     binding::{Compiled, Scores},
-    job::{EventPage, EventQuery, Host, HostFuture, Pass, Scratch, WantedRow},
+    job::{EventPage, EventQuery, Host, HostFuture, Pass, ReadHost, Scratch, WantedRow},
     partition::{Barrier, JobWork, MapView, WorkReply},
     store::{Reader, Record},
 };
@@ -31,7 +31,16 @@ pub(super) struct NodeHost {
     pub(super) job: Arc<Job>,
     /// The finished partitions that the catalog may not have yet.
     pub(super) finished: Mutex<Vec<JobPart>>,
+    pub(super) scan: Mutex<Scan>,
     pub(super) sums: Arc<BacktestSums>,
+}
+
+/// The progress of the job's scan of an archive on this node. Each is `None` while there is no scan.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Scan {
+    latest: Option<ScanProgress>,
+    /// The progress that the catalog has.
+    reported: Option<ScanProgress>,
 }
 
 impl NodeHost {
@@ -39,6 +48,17 @@ impl NodeHost {
     pub(super) async fn send_reports(&self) -> bool {
         let job = self.job.id;
         let round = self.job.round;
+
+        // Only users look at the progress of a scan, so a report that fails is just left to the next call.
+        let Scan { latest, reported } = *self.scan.lock();
+        if latest != reported {
+            let command =
+                Command::Job(job, JobChange::Scan(round, self.grid.me(), latest), self.grid.time_of_day());
+            if self.grid.inner.control.propose(command).await.is_ok() {
+                self.scan.lock().reported = latest;
+            }
+        }
+
         let finished = self.finished.lock().clone();
         let count = finished.len();
 
@@ -56,21 +76,13 @@ impl NodeHost {
     }
 }
 
-impl Host for NodeHost {
+impl ReadHost for NodeHost {
     fn now(&self) -> Now {
         self.grid.inner.shared.now()
     }
 
     fn sleep(&self, backoff: &mut Backoff) -> HostFuture<'_, ()> {
         tokio::time::sleep(backoff.next_delay(fastrand::u64(..))).map(Ok).boxed()
-    }
-
-    fn reader(&self, partition: PartitionId) -> Result<Reader> {
-        self.grid.inner.shared.tenure(partition)
-    }
-
-    fn submit(&self, partition: PartitionId, map: Arc<MapView>, work: JobWork) -> HostFuture<'_, WorkReply> {
-        self.grid.inner.shared.submit_work(partition, map, work).boxed()
     }
 
     fn barrier(&self, partition: PartitionId, map: MapId, barrier: Barrier) -> HostFuture<'_, WorkReply> {
@@ -93,12 +105,31 @@ impl Host for NodeHost {
         self.grid.read_archive(map, selection).boxed()
     }
 
-    fn has_live_requests(&self) -> bool {
-        self.grid.pacer().has_live_requests()
-    }
-
     fn scratch(&self) -> Box<dyn Scratch> {
         self.grid.scratch(None)
+    }
+
+    fn report_stall(&self, error: &Error) -> HostFuture<'_, ()> {
+        self.warn("a job makes no progress; `embergrid job show` has the reason");
+        self.grid.change_job(self.job.id, JobChange::Stall(error.to_string())).boxed()
+    }
+
+    fn report_scan(&self, progress: Option<ScanProgress>) {
+        self.scan.lock().latest = progress;
+    }
+}
+
+impl Host for NodeHost {
+    fn reader(&self, partition: PartitionId) -> Result<Reader> {
+        self.grid.inner.shared.tenure(partition)
+    }
+
+    fn submit(&self, partition: PartitionId, map: Arc<MapView>, work: JobWork) -> HostFuture<'_, WorkReply> {
+        self.grid.inner.shared.submit_work(partition, map, work).boxed()
+    }
+
+    fn has_live_requests(&self) -> bool {
+        self.grid.pacer().has_live_requests()
     }
 
     fn rows_per_batch(&self, binding: &Compiled) -> Result<usize> {
@@ -148,11 +179,6 @@ impl Host for NodeHost {
             part.rejection = None;
         }
         finished.push(part);
-    }
-
-    fn report_stall(&self, error: &Error) -> HostFuture<'_, ()> {
-        self.warn("a job makes no progress; `embergrid job show` has the reason");
-        self.grid.change_job(self.job.id, JobChange::Stall(error.to_string())).boxed()
     }
 
     fn warn(&self, message: &str) {

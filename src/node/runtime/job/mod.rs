@@ -8,6 +8,7 @@ mod backtest;
 mod backtest_sums;
 mod driver;
 mod host;
+mod query_host;
 mod remote;
 mod schedule;
 mod scratch;

@@ -39,7 +39,7 @@ impl TemporaryFile {
     fn failure(&self, error: &io::Error) -> Error {
         let directory = self.directory.display();
         Error::invalid(format!("failed to sort events in a temporary file in `{directory}`: {error}"))
-            .hint("make room on that disk, and then resume the job or repeat the request")
+            .hint("free some space on that disk, and then try again")
     }
 
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {

@@ -297,6 +297,8 @@ fn description(job: &embergrid_catalog::Job, may_read: bool, now: Timestamp) -> 
         rejected: count(job.rejected()),
         kept_for_decisions: count(job.tally.kept).filter(|rows| *rows > 0),
         uncounted_rows: count(job.tally.uncounted).filter(|rows| *rows > 0),
+        archived_read: job.scan().and_then(|scan| count(scan.read)),
+        archived_total: job.scan().and_then(|scan| count(scan.total)),
         seconds: job.ran_ms(now) as f64 / 1e3,
         reason: job.reason.clone().or(paused.map(str::to_owned)),
         rejection: if may_read { job.rejection.clone() } else { None },

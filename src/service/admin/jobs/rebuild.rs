@@ -55,7 +55,8 @@ fn task(view: &MapView, StartRebuild { entity, values, force, .. }: &StartRebuil
 
     let keys: Vec<_> =
         values.iter().map(|value| parse_entity_key(view, name, value)).collect::<Result<_>>()?;
-    if !force {
+    // The rows that leave the memory of a map with an archive are still in that archive.
+    if !force && view.map.archive.is_none() {
         check_expiry(view, longest_ms)?;
     }
 

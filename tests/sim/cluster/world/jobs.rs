@@ -12,7 +12,7 @@ use std::{
 use embergrid_catalog::{Command, Job, JobChange, JobPart, JobStage};
 use embergrid_core::{
     binding::{Compiled, Scores},
-    job::{EventPage, EventQuery, Host, HostFuture, Pass, Scratch, WantedRow},
+    job::{EventPage, EventQuery, Host, HostFuture, Pass, ReadHost, Scratch, WantedRow},
     partition::{Barrier, BarrierPosition, JobBatch, JobWork, MapView, ReplyTo, View, WorkReply},
     store::{Reader, Record, TableReader},
     worker::Input,
@@ -89,7 +89,7 @@ impl Mail {
     }
 }
 
-impl Host for Mailbox {
+impl ReadHost for Mailbox {
     fn now(&self) -> Now {
         self.0.lock().now
     }
@@ -98,26 +98,6 @@ impl Host for Mailbox {
     fn sleep(&self, _: &mut Backoff) -> HostFuture<'_, ()> {
         let since_us = self.now().mono_us;
         self.wait(move |mail| (mail.now.mono_us > since_us).then_some(Ok(())))
-    }
-
-    fn reader(&self, partition: PartitionId) -> Result<Reader> {
-        self.0.lock().own.get(&partition).cloned().ok_or_else(|| Error::unavailable("not the primary"))
-    }
-
-    fn submit(&self, partition: PartitionId, map: Arc<MapView>, work: JobWork) -> HostFuture<'_, WorkReply> {
-        let mut mail = self.0.lock();
-        mail.last_tag += 1;
-        mail.last_barrier = if let JobWork::Barrier(barrier) = work { Some(barrier) } else { None };
-        let reply_to = ReplyTo { connection: JOBS, tag: mail.last_tag };
-        mail.submitted.push(Input::Job(partition, JobBatch { reply_to, map, work }));
-        mail.replies.insert(reply_to.tag, None);
-        self.wait(move |mail| {
-            let reply = mail.replies.get_mut(&reply_to.tag)?.take()?;
-            if let Ok(WorkReply::Reached(reached)) = reply {
-                mail.reached = reached;
-            }
-            Some(reply)
-        })
     }
 
     /// The call times out, because the other node may crash.
@@ -151,6 +131,28 @@ impl Host for Mailbox {
 
     fn scratch(&self) -> Box<dyn Scratch> {
         Box::new(Vec::new())
+    }
+}
+
+impl Host for Mailbox {
+    fn reader(&self, partition: PartitionId) -> Result<Reader> {
+        self.0.lock().own.get(&partition).cloned().ok_or_else(|| Error::unavailable("not the primary"))
+    }
+
+    fn submit(&self, partition: PartitionId, map: Arc<MapView>, work: JobWork) -> HostFuture<'_, WorkReply> {
+        let mut mail = self.0.lock();
+        mail.last_tag += 1;
+        mail.last_barrier = if let JobWork::Barrier(barrier) = work { Some(barrier) } else { None };
+        let reply_to = ReplyTo { connection: JOBS, tag: mail.last_tag };
+        mail.submitted.push(Input::Job(partition, JobBatch { reply_to, map, work }));
+        mail.replies.insert(reply_to.tag, None);
+        self.wait(move |mail| {
+            let reply = mail.replies.get_mut(&reply_to.tag)?.take()?;
+            if let Ok(WorkReply::Reached(reached)) = reply {
+                mail.reached = reached;
+            }
+            Some(reply)
+        })
     }
 
     fn rows_per_batch(&self, _: &Compiled) -> Result<usize> {
@@ -193,9 +195,10 @@ impl World {
             return None;
         }
 
+        let has_archive = self.view.maps.get(&job.map).is_some_and(|view| view.map.archive.is_some());
         let joins = |other| {
             (self.plan.context || self.plan.upstream)
-                && job.stage.spans_node()
+                && job.stage.spans_node(has_archive)
                 && job.is_open(other)
                 && self.primary_node(other) == Some(node)
                 && !self.has_pass(&job, other)

@@ -11,7 +11,8 @@
 //! The caller takes these steps:
 //!
 //! 1. [`Retrieval::add_reads`] opens the streams, and returns the query for their events.
-//! 2. The primaries [`scan`] their rows with that, and [`Retrieval::add_page`] takes the results.
+//! 2. The primaries [`scan`] their rows with that, and [`Retrieval::add_page`] takes the results. If the
+//!    map has an archive, [`Retrieval::add_archive`] scans that instead.
 //! 3. [`Retrieval::fold`] computes the features of the pairs.
 //!
 //! Numbered rules are those of `src/docs/internals/protocol.md`.
@@ -25,6 +26,7 @@ use embergrid_base::row::{
 };
 use embergrid_definitions::{
     enrich::{Coverage, NamedFeature, NamedWindows},
+    expr::StepBudget,
     rolling::{Event, Horizons, WindowState},
 };
 use embergrid_types::{Error, Key, KeyRef, Result, Timestamp};
@@ -37,7 +39,7 @@ use super::{
     survey::Survey,
 };
 use crate::{
-    job::pace::TimeSlice,
+    job::{Sources, pace::TimeSlice, sources::scan_start},
     partition::{MapView, no_features},
 };
 
@@ -192,7 +194,7 @@ impl Retrieval {
             let entity = parse_entity(&self.entity.name, self.entity.kind, text)?;
             let id = StreamId(self.query.map, Key::new(KeyRef::Bytes(&entity), None)?);
             let time = Timestamp(self.request.times_ms[index as usize]);
-            self.streams.add_outside_read(&id, Position { time, arrival: time.as_micros() }, index);
+            self.streams.add_outside_read(&id, Position { time, arrival: time.as_micros() }, index, &[]);
 
             self.streams.make_room().await?;
             self.slice.spend(0).await;
@@ -215,8 +217,31 @@ impl Retrieval {
         Ok(())
     }
 
-    /// Ends a retrieval that has all its events, and gives the features of its pairs to `emit`. `horizons` are
-    /// the latest event times among the expired rows. They must have been read after the rows.
+    /// Adds the events in the map's archive. Returns the latest event times among the rows that it lacks.
+    ///
+    /// # Errors
+    /// If the archive cannot be read, and the errors of the [`Scratch`].
+    pub async fn add_archive(&mut self, sources: &Sources, query: &RetrievalQuery) -> Result<Horizons> {
+        let view = sources.map(query.map)?;
+        let events = query.compile(view)?;
+        let Some(first_read) = self.streams.first_read(|_| true) else { return Ok(Horizons::default()) };
+        let since = self.features.windows.iter().map(|windows| scan_start(&windows.plan, first_read)).min();
+
+        let mut scan = sources.scan_archive(query.map, since).await?;
+        while let Some(rows) = scan.next().await? {
+            let mut page = RetrievalPage::default();
+            for archived in rows {
+                let steps = StepBudget::for_row();
+                events.add(view, &mut page, &archived.record, &steps)?;
+                self.slice.spend(steps.spent()).await;
+            }
+            self.add_page(page).await?;
+        }
+        Ok(scan.horizons())
+    }
+
+    /// Ends a retrieval that has all its events, and gives the features of its pairs to `emit`. `horizons`
+    /// are the latest event times among the expired rows. They must have been read after the rows.
     ///
     /// # Errors
     /// `invalid` if the request should have had the option `history`, and those of `emit`.

@@ -1,6 +1,7 @@
 //! The part of a [retrieval](super) that runs on the primaries: it turns their rows into pages of events.
 //!
-//! Only the events of the entities that the client asks about travel, but every row is added to the [`Survey`].
+//! Only the events of the entities that the client asks about travel, but every row is added to the
+//! [`Survey`].
 
 use std::mem;
 

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     binding::{Compiled, Scores},
-    job::{EventPage, EventQuery, Host, HostFuture, Pass, Scratch, WantedRow, tests::finish},
+    job::{EventPage, EventQuery, Host, HostFuture, Pass, ReadHost, Scratch, WantedRow, tests::finish},
     partition::{Barrier, JobBatch, JobWork, MapView, ReplyTo, Ticket, WorkReply},
     store::Reader,
 };
@@ -29,7 +29,7 @@ const SECRET_AMOUNT: (&str, Scalar<'static>) = ("amount", Scalar::I64(SECRET));
 /// The bench as the host of an erasure. Messages arrive while the job sleeps.
 struct Node(Mutex<Payments>);
 
-impl Host for Node {
+impl ReadHost for Node {
     fn now(&self) -> Now {
         self.0.lock().bench.now()
     }
@@ -41,6 +41,25 @@ impl Host for Node {
         Box::pin(ready(Ok(())))
     }
 
+    fn barrier(&self, partition: PartitionId, map: MapId, barrier: Barrier) -> HostFuture<'_, WorkReply> {
+        let view = View::compile(&self.0.lock().bench.catalog).unwrap();
+        self.submit(partition, view.maps[&map].clone(), JobWork::Barrier(barrier))
+    }
+
+    fn pull_events(&self, _: PartitionId, _: EventQuery) -> HostFuture<'_, EventPage> {
+        unreachable!()
+    }
+
+    fn read_rows<'a>(&'a self, _: &'a [WantedRow]) -> HostFuture<'a, Vec<Option<Record>>> {
+        Box::pin(ready(Ok(Vec::new())))
+    }
+
+    fn scratch(&self) -> Box<dyn Scratch> {
+        Box::new(Vec::new())
+    }
+}
+
+impl Host for Node {
     fn reader(&self, _: PartitionId) -> Result<Reader> {
         Ok(self.0.lock().bench.core.reader())
     }
@@ -75,23 +94,6 @@ impl Host for Node {
         let mut map = self.0.lock();
         let Job { id: job, round, .. } = *map.last_job();
         map.apply(Command::Job(job, JobChange::Progress(round, vec![part]), Timestamp(0)));
-    }
-
-    fn barrier(&self, partition: PartitionId, map: MapId, barrier: Barrier) -> HostFuture<'_, WorkReply> {
-        let view = View::compile(&self.0.lock().bench.catalog).unwrap();
-        self.submit(partition, view.maps[&map].clone(), JobWork::Barrier(barrier))
-    }
-
-    fn pull_events(&self, _: PartitionId, _: EventQuery) -> HostFuture<'_, EventPage> {
-        unreachable!()
-    }
-
-    fn read_rows<'a>(&'a self, _: &'a [WantedRow]) -> HostFuture<'a, Vec<Option<Record>>> {
-        Box::pin(ready(Ok(Vec::new())))
-    }
-
-    fn scratch(&self) -> Box<dyn Scratch> {
-        Box::new(Vec::new())
     }
 
     fn rows_per_batch(&self, _: &Compiled) -> Result<usize> {
@@ -189,7 +191,10 @@ fn a_full_node_erases_rows_values_and_copies_and_keeps_the_sums() {
     assert_eq!(["first", "same"].map(|column| map.cell("b2", column)), ["null?", "null?"]);
     assert_eq!(map.record("b2").unwrap().row_version(), version);
     let erasure = map.last_job().erasure().cloned().unwrap();
-    assert_eq!(erasure.counts, ErasureCounts { rows: 1, window_states: 2, copies: 1, later_rows: 0 });
+    assert_eq!(
+        erasure.counts,
+        ErasureCounts { rows: 1, window_states: 2, copies: 1, later_rows: 0, archived_rows: 0 }
+    );
     assert!(erasure.subjects.tags.is_empty(), "the hashes go with the end of the job");
 
     map.input(Input::Full(Arc::default()));

@@ -160,7 +160,8 @@ fn a_row_that_was_recreated_during_a_replay_is_left_alone() {
 
 #[test]
 fn steps_of_an_outdated_job_are_rejected() {
-    for steps in [0, 1] {
+    // The first step only fetches the horizons. The swap and the activation follow.
+    for steps in [1, 2] {
         let mut map = extended();
         let mut seed = map.begin_backfill(Seed);
         (0..steps).for_each(|_| map.step(&mut seed));

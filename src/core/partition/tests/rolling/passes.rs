@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use super::*;
 use crate::{
     binding::{Compiled, Scores},
-    job::{EventPage, EventQuery, Host, HostFuture, Pass, Scratch, WantedRow, tests::Recorder},
+    job::{EventPage, EventQuery, Host, HostFuture, Pass, ReadHost, Scratch, WantedRow, tests::Recorder},
     partition::{Barrier, JobBatch, JobWork, MapView, ReplyTo, WorkReply},
     store::{Reader, TableReader},
 };
@@ -34,7 +34,7 @@ struct Relay {
     report: Mutex<Option<JobPart>>,
 }
 
-impl Host for Relay {
+impl ReadHost for Relay {
     fn now(&self) -> Now {
         *self.now.lock()
     }
@@ -42,15 +42,6 @@ impl Host for Relay {
     fn sleep(&self, _: &mut Backoff) -> HostFuture<'_, ()> {
         self.now.lock().mono_us += 1_000_000;
         Box::pin(ready(Ok(())))
-    }
-
-    fn reader(&self, _: PartitionId) -> Result<Reader> {
-        Ok(self.reader.clone())
-    }
-
-    fn submit(&self, _: PartitionId, _: Arc<MapView>, work: JobWork) -> HostFuture<'_, WorkReply> {
-        *self.request.lock() = Some(work);
-        Box::pin(poll_fn(|_| self.reply.lock().take().map_or(Poll::Pending, Poll::Ready)))
     }
 
     fn barrier(&self, partition: PartitionId, _: MapId, barrier: Barrier) -> HostFuture<'_, WorkReply> {
@@ -69,6 +60,17 @@ impl Host for Relay {
 
     fn scratch(&self) -> Box<dyn Scratch> {
         Box::new(Vec::new())
+    }
+}
+
+impl Host for Relay {
+    fn reader(&self, _: PartitionId) -> Result<Reader> {
+        Ok(self.reader.clone())
+    }
+
+    fn submit(&self, _: PartitionId, _: Arc<MapView>, work: JobWork) -> HostFuture<'_, WorkReply> {
+        *self.request.lock() = Some(work);
+        Box::pin(poll_fn(|_| self.reply.lock().take().map_or(Poll::Pending, Poll::Ready)))
     }
 
     fn rows_per_batch(&self, _: &Compiled) -> Result<usize> {

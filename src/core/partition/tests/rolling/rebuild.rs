@@ -56,7 +56,7 @@ fn a_pass_starts_over_when_its_journal_is_full() {
     map.pay("a0", 0);
     let mut pass = map.begin_rebuild(&[], true);
     (1..2_000).for_each(|id| drop(map.pay(&format!("a{id}"), 0)));
-    map.step(&mut pass);
+    assert!(!map.holds_up(&mut pass));
     assert!(matches!(pass.end, Some(Err(error)) if Pass::starts_over(&error)));
 }
 

@@ -60,9 +60,9 @@ function task(job) {
   return html`${WORK[job.kind](job)}${where && html` where <code>${where}</code>`}${decide_again && ", and recompute decisions"}${include_decided && ", including rows that have a decision"}${notes.map((text) => text && html`<div class="muted">${text}</div>`)}`;
 }
 
-function progress({ map, state, done, total, rejected, kept_for_decisions: kept, uncounted_rows: uncounted }) {
+function progress({ map, state, done, total, rejected, kept_for_decisions: kept, uncounted_rows: uncounted, archived_read: read, archived_total: archived }) {
   if (done == null) return html`<span class="null">needs read:${map}</span>`;
-  return html`<${Meter} share=${state === "done" ? 1 : done / (total || 1)} />${count(done)} of ${count(total)}${rejected > 0 && `, ${count(rejected)} rejected`}${kept > 0 && `, ${count(kept)} not rescored because a decision or a window has used their score`}${uncounted > 0 && `, ${count(uncounted)} corrected (rebuild the rolling features to include the corrections)`}`;
+  return html`<${Meter} share=${state === "done" ? 1 : done / (total || 1)} />${count(done)} of ${count(total)}${archived > 0 && `, ${count(read)} of ${count(archived)} archived rows read`}${rejected > 0 && `, ${count(rejected)} rejected`}${kept > 0 && `, ${count(kept)} not rescored because a decision or a window has used their score`}${uncounted > 0 && `, ${count(uncounted)} corrected (rebuild the rolling features to include the corrections)`}`;
 }
 
 function actions({ job, map, state, backtest }) {
