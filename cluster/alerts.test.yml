@@ -523,6 +523,20 @@ tests:
                 Nothing is lost, but rows may stay in memory until the nodes are full and reject writes. Run `embergrid map archive payments`
                 to see the error.
 
+  - name: a failed label is reported unless its event arrives within an hour
+    interval: 1m
+    input_series:
+      - { series: 'embergrid_archive_failed_labels{job="grid", instance="a", map="payments"}', values: 1x100 }
+      - { series: 'embergrid_archive_failed_labels{job="grid", instance="a", map="logins"}', values: 1x30 0x70 }
+    alert_rule_test:
+      - eval_time: 70m
+        alertname: EmbergridLabelsFailed
+        exp_alerts:
+          - exp_labels: { job: grid, map: payments, severity: warning }
+            exp_annotations:
+              summary: labels for archived events of the map payments could not be applied
+              description: Run `embergrid map recall payments --list` to see why, and then retry or discard them.
+
   - name: an hourly backup fails from its second run on, and a paused one is not missed
     interval: 1m
     input_series:

@@ -346,6 +346,14 @@ groups:
             Nothing is lost, but rows may stay in memory until the nodes are full and reject writes. Run `embergrid map archive {{ $labels.map }}`
             to see the error.
 
+      - alert: EmbergridLabelsFailed
+        expr: max by (job, map) (embergrid_archive_failed_labels) > 0
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "labels for archived events of the map {{ $labels.map }} could not be applied"
+          description: Run `embergrid map recall {{ $labels.map }} --list` to see why, and then retry or discard them.
+
       - alert: EmbergridAbsent
         expr: absent(embergrid_partitions)
         for: 1m

@@ -12,14 +12,14 @@ from uuid import UUID
 import pandas as pd
 import pyarrow as pa
 
-from . import _jobs, _loads, _native, _processors, _progress, _retrieval
+from . import _advice, _jobs, _loads, _native, _processors, _progress, _retrieval
 from ._columns import to_table, with_parsed_times
 from ._explanation import RowExplanation, of_row
 from ._frames import Frame, listed, wrap
 from ._loads import OnReport
 from ._parameters import Parameters, bind, to_field
 from ._processors import FullKey
-from ._results import Defined, EventKind, Invoked, Job, Put, Removed, Rows, Stored, StoredRow, Updated
+from ._results import Defined, EventKind, Invoked, Job, Put, Recalled, Removed, Rows, Stored, StoredRow, Updated
 from ._session import Session
 from ._subscription import AsyncSubscription
 from ._tracing import current_traceparent
@@ -154,7 +154,7 @@ class AsyncMap:
         options = _loads.options(skip_errors, update=True)
         with _progress.shown(f"updating `{self.name}`") as progress:
             loaded = await self._session.run(native.load(keys, columns, time_unit, options, progress))
-        return _loads.updated(rows, loaded, info["key"], _loads.tell(loaded, on_report)["acknowledged"])
+        return _loads.updated(rows, loaded, info["key"], _loads.tell(loaded, on_report))
 
     def _encode(
         self, frame: Frame, info: _native.MapInfo, zone: Zone, affinity: str | None
@@ -239,8 +239,43 @@ class AsyncMap:
         self._reject_idempotency_key()
         await self._open()
         values = to_field({"value": value, "previous": previous})
-        texts = {"key": _key_text(key), "affinity": None if affinity is None else _key_text(affinity)}
+        texts = _row_key(key, affinity)
         return bool((await self._session.call("SetLabel", map=self.name, label=label, **texts, **values))["changed"])
+
+    async def recall(self, keys: Iterable[FullKey] | None = None, *, retry: bool = False) -> Recalled:
+        """See `Map.recall`."""
+        self._reject_idempotency_key()
+        await self._open()
+        wanted = _chosen_keys(keys)
+        texts = [_row_key(key, affinity) for key, affinity in wanted]
+        reply = await self._session.call("Recall", map=self.name, keys=texts, retry=retry)
+
+        missing = {(each["key"], each.get("affinity")) for each in reply["not_found"]}
+        not_found: list[FullKey] = [
+            key if affinity is None else (key, affinity)
+            for (key, affinity), text in zip(wanted, texts, strict=True)
+            if (text["key"], text["affinity"]) in missing
+        ]
+        if not_found:
+            _advice.warn(f"{len(not_found):,} of {len(wanted):,} keys were not found (see `.not_found`)")
+        if reply["failed"] and keys is None:
+            _advice.warn(f"{reply['failed']:,} queued labels could not be applied (see `failed_labels()`)")
+        return Recalled(reply["applied"], reply["failed"], not_found)
+
+    async def failed_labels(self) -> pd.DataFrame:
+        """See `Map.failed_labels`."""
+        await self._open()
+        reply = await self._session.call("ListFailedLabels", map=self.name)
+        if len(reply["labels"]) < reply["failed"]:
+            _advice.warn(f"only {len(reply['labels']):,} of {reply['failed']:,} failed labels are listed")
+        return pd.DataFrame(reply["labels"], columns=["key", "affinity", "values", "queued_at", "reason"])
+
+    async def discard_failed_labels(self, keys: Iterable[FullKey] | None = None) -> int:
+        """See `Map.discard_failed_labels`."""
+        self._reject_idempotency_key()
+        await self._open()
+        texts = [_row_key(key, affinity) for key, affinity in _chosen_keys(keys)]
+        return int((await self._session.call("DiscardFailedLabels", map=self.name, keys=texts))["discarded"])
 
     async def execute(
         self, key: Key, update: str, *, parameters: Parameters = None, affinity: Key | None = None
@@ -509,6 +544,19 @@ def _entity(entity: Entity) -> str:
 
 def _key_text(key: Key) -> str:
     return _entity(str(key) if isinstance(key, UUID) else key)
+
+
+def _row_key(key: Key, affinity: Key | None) -> dict[str, str | None]:
+    return {"key": _key_text(key), "affinity": None if affinity is None else _key_text(affinity)}
+
+
+def _chosen_keys(keys: Iterable[FullKey] | None) -> list[tuple[Key, Key | None]]:
+    if keys is None:
+        return []
+    # To the node, no keys mean all.
+    if chosen := _processors.with_affinities(keys):
+        return chosen
+    raise InvalidError("the list of keys is empty", "name at least one key, or leave `keys` out")
 
 
 def _entities(values: Entities) -> list[str]:

@@ -83,9 +83,11 @@ def scores(frame: Frame, loaded: _native.LoadedFrame, options: _native.LoadArgum
     return scores
 
 
-def updated(frame: Frame, loaded: _native.LoadedFrame, key: str, applied: int) -> Updated:
+def updated(frame: Frame, loaded: _native.LoadedFrame, key: str, report: dict[str, Any]) -> Updated:
     """Raises for updates that were rejected, and warns of keys that changed nothing."""
-    result = Updated(applied, _keys(frame, key, loaded["absent"]), _keys(frame, key, loaded["ambiguous"]))
+    absent = _keys(frame, key, loaded["absent"])
+    ambiguous = _keys(frame, key, loaded["ambiguous"])
+    result = Updated(report["acknowledged"], absent, ambiguous, report["queued"])
     if errors := _errors(loaded):
         raise UpdateAllError(frame.take(list(errors)), errors, result)
     for keys, what, field in [(result.absent, "no row", "absent"), (result.ambiguous, "several rows", "ambiguous")]:

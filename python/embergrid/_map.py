@@ -13,7 +13,7 @@ from ._explanation import RowExplanation
 from ._loads import OnReport
 from ._parameters import Parameters
 from ._processors import FullKey
-from ._results import EventKind, Invoked, Job, Put, Removed, Rows, Stored, StoredRow, Updated
+from ._results import EventKind, Invoked, Job, Put, Recalled, Removed, Rows, Stored, StoredRow, Updated
 from ._session import complete
 from ._subscription import Subscription
 from ._values import Key, Seconds, TimeUnit, Zone
@@ -216,7 +216,7 @@ class Map:
         A label that becomes true is counted from now on, or from the time in the column `LABEL_at`. False or `None`
         reverts the label in the same way. An update is ignored if it repeats the label's value, or if its time is
         before the label's latest change. In an event map, an update that changes a column other than a label fails with
-        a conflict.
+        a conflict. In a map with an archive, the update of a row that has left memory is queued: see `recall`.
 
         Returns:
             The number of applied updates, and the keys that match no row or several rows. Such keys also cause a
@@ -295,6 +295,31 @@ class Map:
             ConflictError: The label's value differs from `previous`.
         """
         return complete(self._rows.set_label(key, label, value, previous=previous, affinity=affinity))
+
+    def recall(self, keys: Iterable[FullKey] | None = None, *, retry: bool = False) -> Recalled:
+        """Brings rows back from the map's archive, and waits until the queued labels are applied or have failed.
+
+        The cluster also applies queued labels by itself. Failed labels, and keys that are not found, cause a warning.
+
+        Args:
+            keys: Up to 1,000 keys, or pairs of a key and its affinity. Their rows stay in memory for up to an hour, so
+                that `get`, `explain` and `set_label` find them.
+            retry: Tries the failed labels again: those of `keys`, or else all. It needs the grant `write`.
+
+        Example::
+
+            payments.update_all(chargebacks)
+            assert payments.recall().failed == 0
+        """
+        return complete(self._rows.recall(keys, retry=retry))
+
+    def failed_labels(self) -> pd.DataFrame:
+        """Lists up to 10,000 queued labels that could not be applied, each with its `values` and its `reason`."""
+        return complete(self._rows.failed_labels())
+
+    def discard_failed_labels(self, keys: Iterable[FullKey] | None = None) -> int:
+        """Removes the failed labels of these keys, or else all, and returns their number."""
+        return complete(self._rows.discard_failed_labels(keys))
 
     def execute(
         self, key: Key, update: str, *, parameters: Parameters = None, affinity: Key | None = None

@@ -172,11 +172,29 @@ class Updated:
         absent: The keys that no stored row has, in the order of the frame.
         ambiguous: The keys that were given without their affinity and match several stored rows. None of these rows was
             changed.
+        queued: The number of rows of the frame that are applied later, when `Map.recall` or the cluster itself has
+            brought their events back from the map's archive.
     """
 
     updated: int
     absent: list[Key]
     ambiguous: list[Key]
+    queued: int = 0
+
+
+@dataclass(slots=True)
+class Recalled:
+    """The result of `recall`.
+
+    Attributes:
+        applied: The number of queued labels that were applied during the call.
+        failed: The number of labels that have failed, now or earlier. `Map.failed_labels` lists them.
+        not_found: The requested keys that are neither in memory nor in the archive.
+    """
+
+    applied: int
+    failed: int
+    not_found: list[Key | tuple[Key, Key]]
 
 
 @dataclass(slots=True)

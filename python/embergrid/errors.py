@@ -35,6 +35,10 @@ class OutdatedError(Error):
     """The map has gained a column since the client encoded the row. The write had no effect, and may be repeated."""
 
 
+class QueuedError(Error):
+    """The SQL update of an archived event was accepted, but has no row to return yet. A recall applies it."""
+
+
 class OverloadedError(Error):
     """The cluster is at capacity. The request had no effect, and may be retried."""
 
@@ -119,6 +123,8 @@ class UpdateAllError(Error):
     def __init__(self, failed: Any, errors: dict[int, Error], result: Any) -> None:
         position, first = next(iter(errors.items()))
         applied = f"{result.updated:,} of the others are applied" if result.updated else "none is applied"
+        if result.queued:
+            applied += f", and {result.queued:,} are queued"
         super().__init__(
             f"{len(errors):,} updates were rejected, the first at position {position:,}: {first}",
             f"{applied}; see `.failed`, `.errors` and `.result`",
@@ -191,6 +197,7 @@ _CLASSES: dict[str, type[Error]] = {
     "unauthenticated": UnauthenticatedError,
     "denied": DeniedError,
     "outdated": OutdatedError,
+    "queued": QueuedError,
 }
 
 

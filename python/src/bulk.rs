@@ -90,7 +90,7 @@ impl LoadedFrame {
         for (row, result) in loaded.results.iter().enumerate() {
             match result {
                 Ok(RowOutcome::Applied(put)) if put.too_late => frame.late.push(row),
-                Ok(RowOutcome::Applied(_)) => {}
+                Ok(RowOutcome::Applied(_) | RowOutcome::Queued) => {}
                 Ok(RowOutcome::Absent) => frame.absent.push(row),
                 Ok(RowOutcome::Ambiguous) => frame.ambiguous.push(row),
                 Err(error) => frame.rejections.push((row, error.class.name(), error.to_string())),

@@ -115,7 +115,7 @@ pub use map::{
     Map, MapKind,
     archive::{
         Archive, ArchiveChange, ArchiveOwner, ArchiveReport, ArchiveRequest, ArchiveState, ArchiveSummary,
-        MapIdentity,
+        MapIdentity, QueuedLabels,
     },
     processor::{Invocation, ProcessorVersion, Processors},
     purge::Purge,

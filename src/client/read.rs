@@ -3,6 +3,8 @@
 
 use std::{collections::VecDeque, fmt, sync::Arc};
 
+use bytes::Bytes;
+use embergrid_base::row::KeySearch;
 use embergrid_types::{Error, Key, Result};
 use serde::de::DeserializeOwned;
 use tonic::Streaming;
@@ -157,13 +159,30 @@ impl Map {
         })
     }
 
-    /// Calls `take` with the key of every row.
-    pub(super) async fn scan_keys(&self, mut take: impl FnMut(Key) -> Result<()>) -> Result<()> {
+    /// Offers a search the key of every row in memory, and then the archived keys with the ids that it still
+    /// lacks.
+    pub(super) async fn find_keys(&self, search: &mut KeySearch) -> Result<()> {
         let request = v1::QueryRequest { map: self.name(), only_keys: true, ..Default::default() };
+        self.offer_keys(request.clone(), search).await?;
+
+        if self.description().has_archive {
+            for ids in search.absent().chunks(KeySearch::MAX_ARCHIVED) {
+                let packed = |id: &Key| {
+                    let payload = v1::key::Payload::Packed(Bytes::copy_from_slice(id.packed()));
+                    v1::Key { payload: Some(payload), affinity: None }
+                };
+                let archived_ids = ids.iter().map(packed).collect();
+                self.offer_keys(v1::QueryRequest { archived_ids, ..request.clone() }, search).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn offer_keys(&self, request: v1::QueryRequest, search: &mut KeySearch) -> Result<()> {
         let mut replies = self.open_query(request).await?;
         while let Some(reply) = replies.message().await.map_err(from_status)? {
             for row in reply.rows {
-                take(map::key(row.key)?)?;
+                search.offer(map::key(row.key)?)?;
             }
         }
         Ok(())

@@ -60,6 +60,8 @@ pub struct Put {
     /// Whether the row was processed before an earlier row of its batch, for example during a failover. Its
     /// features of other entities may then not count that earlier row.
     pub unordered: bool,
+    /// Whether an update is not applied yet, but queued until its row has been recalled from the archive.
+    pub queued: bool,
     /// The corrected columns whose old values were already counted in a window. The live windows keep the old
     /// values until you rebuild them. Empty without the grant `read`.
     pub uncounted: Vec<String>,
@@ -310,6 +312,9 @@ impl Map {
 
     /// Runs a SQL update such as `SET balance = balance + :amount` on a row, atomically. Returns the new row.
     ///
+    /// # Errors
+    /// `queued` if the row is in the map's archive, and the update reads no column. It is then applied later.
+    ///
     /// # Examples
     /// ```no_run
     /// # async fn example(customers: embergrid_client::Map) -> embergrid_client::Result<()> {
@@ -399,6 +404,7 @@ fn put(description: &Result<Arc<Description>>, written: v1::Written) -> Result<P
         too_late: written.too_late,
         overwrote: written.overwrote,
         unordered: written.unordered,
+        queued: written.queued,
         uncounted: written.uncounted,
         ignored: written.ignored,
         missed: written.missed,

@@ -148,6 +148,7 @@ impl ConnectorHost for Host {
                 repeats: observed.repeats,
                 filtered: observed.filtered,
                 unmatched: observed.unmatched,
+                queued: observed.queued,
                 dead_letters: observed.dead_letters,
                 overruns: observed.overruns,
                 lag: ConnectorLag {

@@ -62,6 +62,8 @@ pub(crate) struct Observed {
     pub(crate) removals: u64,
     /// The removals that matched no row.
     pub(crate) unmatched: u64,
+    /// The records whose labels were queued for archived rows.
+    pub(crate) queued: u64,
     /// The deletes that earlier assignments have ignored. Those of the current one are counted in `watch`.
     ignored_before: u64,
     /// Records that differed from their stored event in a fixed column.
@@ -171,6 +173,7 @@ impl Observed {
             filtered,
             removals,
             unmatched,
+            queued,
             differing,
             overwrites,
             dead_letters,
@@ -190,6 +193,7 @@ impl Observed {
             filtered,
             removals,
             unmatched,
+            queued,
             overwrites,
             wal_bytes,
             records_before: records,

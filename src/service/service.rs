@@ -216,5 +216,5 @@ impl Service {
 
 /// The `not_found` error for a key without a row.
 pub fn no_row(map: &MapView, key: &Key) -> Error {
-    Error::not_found(format!("the map `{}` has no row with the key {key}", map.map.name))
+    map.suggest_recall(Error::not_found(format!("the map `{}` has no row with the key {key}", map.map.name)))
 }

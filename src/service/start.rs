@@ -18,7 +18,7 @@ use crate::{
         connectors::{self, BackupAudit, ConnectorHost},
         forget,
         jobs::tally,
-        replication,
+        recall, replication,
         resources::{recreation, trial},
         status::{memory, rates::RecentTraffic},
     },
@@ -129,6 +129,7 @@ fn serve_peers(Service { grid, limits, scans, traffic, audit_files, throttle, tr
     size::serve(grid, net);
     comparison::serve(grid, net);
     forget::serve(grid, net);
+    recall::serve(grid, net);
     guards::serve(grid, net);
     tally::serve(grid, net);
     trial::serve(grid, net);

@@ -14,6 +14,10 @@ pub struct ArchiveState<'a> {
     pub bytes: u64,
     /// Whether new events cannot be archived, or files cannot be compacted or erased.
     pub is_failing: bool,
+    /// The number of queued labels that wait for a recall.
+    pub waiting_labels: u64,
+    /// The number of queued labels that could not be applied.
+    pub failed_labels: u64,
 }
 
 impl Metrics {
@@ -23,11 +27,15 @@ impl Metrics {
         self.families.archive_events.set_series(&names);
         self.families.archive_bytes.set_series(&names);
         self.families.archive_failing.set_series(&names);
+        self.families.archive_waiting_labels.set_series(&names);
+        self.families.archive_failed_labels.set_series(&names);
 
         for state in states {
             self.archive_events(state.map).set(state.events);
             self.archive_bytes(state.map).set(state.bytes);
             self.archive_failing(state.map).set(u64::from(state.is_failing));
+            self.archive_waiting_labels(state.map).set(state.waiting_labels);
+            self.archive_failed_labels(state.map).set(state.failed_labels);
         }
     }
 }

@@ -23,7 +23,7 @@ pub enum Outcome {
 
 impl Outcome {
     /// Every outcome, in the order of [`index`](Self::index).
-    pub const ALL: [Outcome; 12] = [
+    pub const ALL: [Outcome; 13] = [
         Outcome::Ok,
         Outcome::Rejected(Class::Invalid),
         Outcome::Rejected(Class::NotFound),
@@ -36,6 +36,7 @@ impl Outcome {
         Outcome::Rejected(Class::Denied),
         Outcome::Rejected(Class::Internal),
         Outcome::Rejected(Class::Outdated),
+        Outcome::Rejected(Class::Queued),
     ];
 
     /// The outcome of a result.

@@ -273,6 +273,10 @@ families! {
     archive_bytes(map): Gauge = "embergrid_archive_bytes", "Size of the files in the archive of a `map`.";
     archive_failing(map): Gauge = "embergrid_archive_failing",
         "1 while the archive of a `map` cannot be written, compacted or erased, otherwise 0.";
+    archive_waiting_labels(map): Gauge = "embergrid_archive_waiting_labels",
+        "Queued labels of a `map` that wait until their rows are recalled from the archive.";
+    archive_failed_labels(map): Gauge = "embergrid_archive_failed_labels",
+        "Queued labels of a `map` that could not be applied, and were not discarded.";
 
     // Scheduled backups (`backups.rs`).
     backup_age(backup): Gauge = "embergrid_backup_age_seconds",

@@ -45,6 +45,9 @@ pub enum Class {
     Internal,
     /// The row or the request was made for an older schema of its map, and had no effect.
     Outdated,
+    /// The SQL update of an archived event was accepted, and is applied when its row has been recalled. There
+    /// is no row to return yet.
+    Queued,
 }
 
 impl Class {
@@ -62,6 +65,7 @@ impl Class {
             Class::Denied => "denied",
             Class::Internal => "internal",
             Class::Outdated => "outdated",
+            Class::Queued => "queued",
         }
     }
 }
@@ -301,6 +305,7 @@ mod tests {
             (Class::Denied, false, true),
             (Class::Internal, false, true),
             (Class::Outdated, false, true),
+            (Class::Queued, false, true),
         ];
         for (class, is_transient, is_final) in classes {
             let error = Error::new(class, "x");

@@ -11,6 +11,7 @@ mod cluster;
 mod connectors;
 mod jobs;
 mod queries;
+mod recall;
 mod resources;
 mod review;
 mod security;
@@ -23,8 +24,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 pub use self::{
-    archives::*, bindings::*, changes::*, cluster::*, connectors::*, jobs::*, queries::*, resources::*,
-    review::*, security::*, table::CALLS,
+    archives::*, bindings::*, changes::*, cluster::*, connectors::*, jobs::*, queries::*, recall::*,
+    resources::*, review::*, security::*, table::CALLS,
 };
 
 /// The request of an administrative call.

@@ -80,6 +80,10 @@ calls! {
     FlushArchive(map)          -> ArchiveStatus,      Idempotent, Map(&[Admin, Read]),        200 POST "/v1/maps/{map}/archive";
     DraftRules(binding)        -> RulesDraft,         Read,       Binding(&[Read]),           200 POST "/v1/bindings/{binding}/draft";
 
+    Recall(map)                -> Recalled,           Idempotent, Map(&[Read]),               200 POST "/v1/maps/{map}/recall";
+    ListFailedLabels(map)      -> FailedLabels,       Read,       Map(&[Read]),               200 GET "/v1/maps/{map}/failed-labels";
+    DiscardFailedLabels(map)   -> Discarded,          Once,       Map(&[Update]),             200 POST "/v1/maps/{map}/failed-labels/discard";
+
     ListChanges()              -> ChangeList,         Read,       Any,                        200 GET "/v1/changes";
     GetChange(change)          -> ChangeReport,       Read,       ByHandler("read or operate, unless it is your own"), 200 GET "/v1/changes/{change}";
     ApproveChange(change)      -> ChangeSummary,      Once,       ByHandler("read and admin (or rules, if only rules change)"), 200 POST "/v1/changes/{change}/approve";

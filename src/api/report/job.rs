@@ -131,6 +131,8 @@ pub enum JobKind {
     Erasure,
     /// Compares served features with recomputed ones, and stores nothing.
     Verification,
+    /// Brings rows back from the archive, and applies their queued labels.
+    Recall,
 }
 
 /// Recent jobs on the maps that the caller administers, and its own backtests.

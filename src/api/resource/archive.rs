@@ -51,6 +51,10 @@ pub struct ArchiveStatus {
     pub oldest: Option<String>,
     /// The latest event time in the archive.
     pub newest: Option<String>,
+    /// The number of queued labels that wait until their rows are recalled, as of the last round of archiving.
+    pub waiting_labels: u64,
+    /// The number of queued labels that could not be applied, at the same time.
+    pub failed_labels: u64,
     /// The reason why nothing is archived at present. No row leaves memory until it is fixed.
     pub error: Option<String>,
     /// The reason why files cannot be compacted or erased at present. New events are still archived.

@@ -39,6 +39,8 @@ pub struct ConnectorStatus {
     pub filtered: u64,
     /// The number of tombstones, deletes and updates that matched no row.
     pub unmatched: u64,
+    /// The number of records whose labels a source has queued for rows of the map's archive.
+    pub queued: u64,
     /// The number of deletes, tombstones and truncations that a source ignored, for example in an event map.
     pub ignored: u64,
     /// The number of records that differed from an event already stored under their key. Only their labels
@@ -70,6 +72,7 @@ impl ConnectorStatus {
             repeats: 0,
             filtered: 0,
             unmatched: 0,
+            queued: 0,
             ignored: 0,
             differing: 0,
             overruns: 0,

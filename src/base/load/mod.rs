@@ -91,6 +91,8 @@ impl From<Fault> for Error {
 pub enum RowOutcome<T> {
     /// The row was stored, or the update was applied.
     Applied(T),
+    /// The update is queued until its row has been recalled from the map's archive.
+    Queued,
     /// No row has the update's key, and none was created; or the condition of a put was not met.
     Absent,
     /// The update's key lacks its affinity, and several rows have its id. None was changed.
@@ -98,10 +100,11 @@ pub enum RowOutcome<T> {
 }
 
 impl<T> RowOutcome<T> {
-    /// The reply. An absent row is `not_found`, and an ambiguous key a `conflict`.
+    /// The reply. An absent row is `not_found`, an ambiguous key a `conflict`, and a queued update `queued`.
     pub fn applied(self) -> Result<T> {
         match self {
             RowOutcome::Applied(reply) => Ok(reply),
+            RowOutcome::Queued => Err(Error::new(Class::Queued, "the update waits for its archived row")),
             RowOutcome::Absent => Err(Error::not_found("no row has the key")),
             RowOutcome::Ambiguous => Err(Error::conflict("several rows have the key")),
         }
@@ -111,6 +114,7 @@ impl<T> RowOutcome<T> {
     pub fn map<'a, U>(&'a self, convert: impl FnOnce(&'a T) -> U) -> RowOutcome<U> {
         match self {
             RowOutcome::Applied(reply) => RowOutcome::Applied(convert(reply)),
+            RowOutcome::Queued => RowOutcome::Queued,
             RowOutcome::Absent => RowOutcome::Absent,
             RowOutcome::Ambiguous => RowOutcome::Ambiguous,
         }
@@ -310,6 +314,7 @@ impl<T> Load<T> {
         self.has_gaps |= outcome.as_ref().is_err_and(|error| !error.is_transient());
         match outcome {
             Ok(RowOutcome::Applied(receipt)) => self.acknowledge(&receipt),
+            Ok(RowOutcome::Queued) => self.counts.queued += 1,
             Ok(RowOutcome::Absent) if self.plan.mode().takes_patches() => self.counts.absent += 1,
             Ok(RowOutcome::Ambiguous) => self.counts.ambiguous += 1,
             Err(error) if !self.plan.skips(error) => self.counts.failed += 1,
@@ -366,6 +371,10 @@ impl<T> Load<T> {
         let past = self.plan.past.warning(map, found);
         let warnings = uncounted.chain(ignored).chain(unordered).chain(crawling).chain(past).collect();
 
-        LoadReport { unscored_reason, warnings, ..self.counts.clone() }.conclude(&self.plan, self.has_gaps)
+        LoadReport { unscored_reason, warnings, ..self.counts.clone() }.conclude(
+            map,
+            &self.plan,
+            self.has_gaps,
+        )
     }
 }

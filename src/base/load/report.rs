@@ -20,14 +20,16 @@ const EXISTED: &str =
 const LEFT_OUT: &str = "a row was left out, so the rolling features of later rows do not count it, even if \
                         you load it afterwards";
 
-/// The report of a load. `read` is the sum of `acknowledged`, `absent`, `ambiguous`, `skipped`, `failed` and
-/// `unsent`.
+/// The report of a load. `read` is the sum of `acknowledged`, `queued`, `absent`, `ambiguous`, `skipped`,
+/// `failed` and `unsent`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LoadReport {
     /// The rows of the input, including malformed ones.
     pub read: u64,
     /// The rows that were stored, or the updates that were applied.
     pub acknowledged: u64,
+    /// The updates that are queued until their rows have been recalled from the map's archive.
+    pub queued: u64,
     /// The updates whose key no row has.
     pub absent: u64,
     /// The updates whose key lacks its affinity, and matches several rows.
@@ -73,14 +75,21 @@ impl LoadReport {
     }
 
     /// Derives `unsent` and `notes` from the counts. `has_gaps` says whether a row was rejected for good.
-    pub(super) fn conclude(mut self, plan: &LoadPlan, has_gaps: bool) -> Self {
-        let answered = self.acknowledged + self.absent + self.ambiguous + self.skipped + self.failed;
+    pub(super) fn conclude(mut self, map: &str, plan: &LoadPlan, has_gaps: bool) -> Self {
+        let answered =
+            self.acknowledged + self.queued + self.absent + self.ambiguous + self.skipped + self.failed;
         self.unsent = self.read.saturating_sub(answered);
 
         for (rows, what) in [(self.missed, MISSED), (self.fallbacks, FALLBACKS), (self.existed, EXISTED)] {
             if rows > 0 {
                 self.notes.push(format!("{} {what}", counted(rows, "row")));
             }
+        }
+        if self.queued > 0 {
+            self.notes.push(format!(
+                "queued updates are applied when their rows are back from the archive: `embergrid map recall \
+                 {map}` waits for that, and reports those whose events exist nowhere"
+            ));
         }
         if has_gaps && self.acknowledged > 0 && plan.order().is_some() {
             self.notes.push(LEFT_OUT.into());

@@ -36,6 +36,13 @@ pub const MAX_AHEAD_MS: i64 = 60_000;
 pub const LABEL_WITHOUT_ROW: &str = "a label without a row is not stored: write the row first, check its \
     key and affinity, and keep the map's `ttl` longer than the delay of its labels";
 
+/// The hint for a key that has no row in the memory of a map with an archive.
+pub fn recall_hint(map: &str) -> String {
+    format!(
+        "if the event has left memory, bring it back from the archive with `embergrid map recall {map} KEY`"
+    )
+}
+
 /// The labels, the context and the computed columns of a map.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Enrichment {

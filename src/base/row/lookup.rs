@@ -23,6 +23,9 @@ pub enum Found {
 pub struct KeySearch(BTreeMap<Key, Found>);
 
 impl KeySearch {
+    /// The most keys that one request looks for in a map's archive.
+    pub const MAX_ARCHIVED: usize = 10_000;
+
     /// Looks for those of the keys that have no affinity; none if all have one.
     pub fn new<'a>(keys: impl Iterator<Item = &'a Key>) -> Option<Self> {
         let wanted = keys.filter(|key| key.affinity().is_none()).map(|key| (key.clone(), Found::Absent));
@@ -39,6 +42,11 @@ impl KeySearch {
             *found = Found::Ambiguous;
         }
         Ok(())
+    }
+
+    /// The keys that no offered key has matched.
+    pub fn absent(&self) -> Vec<Key> {
+        self.0.iter().filter(|(_, found)| **found == Found::Absent).map(|(key, _)| key.clone()).collect()
     }
 
     /// The row of a key, after every stored one was offered once. A key that was complete stays as it is.

@@ -28,6 +28,18 @@ pub struct Patch {
 }
 
 impl Patch {
+    /// The patch that sets `columns`, given by index, to their values in the packed row `values`.
+    ///
+    /// # Errors
+    /// Those of [`Patch::check`].
+    pub fn new(schema: &Schema, columns: impl Iterator<Item = usize>, values: Vec<u8>) -> Result<Self> {
+        let ranks = columns.filter_map(|at| schema.slot(at)).map(|slot| slot.rank());
+        let assigned = SlotSet::of(schema.columns().len(), ranks).into_bitmap();
+        let patch = Patch { assigned, values, corrects: false };
+        patch.check(schema)?;
+        Ok(patch)
+    }
+
     /// Its length in bytes.
     pub fn size(&self) -> usize {
         self.assigned.len() + self.values.len()
@@ -166,10 +178,7 @@ impl Patcher {
         let row = RowRef::trusted(schema, &values)?;
         let key = if affinity.is_some_and(|at| !row.is_null(at)) { with_affinity(key, row)? } else { key };
 
-        let slots = columns.iter().filter(|at| Some(**at) != affinity).filter_map(|at| schema.slot(*at));
-        let assigned = SlotSet::of(schema.columns().len(), slots.map(|slot| slot.rank())).into_bitmap();
-        let patch = Patch { assigned, values, corrects: false };
-        patch.check(schema)?;
+        let patch = Patch::new(schema, columns.iter().copied().filter(|at| Some(*at) != affinity), values)?;
         Ok((key, patch))
     }
 }

@@ -221,9 +221,14 @@ impl Catalog {
 
     /// The part of the catalog that a backup contains.
     pub fn metadata(&self) -> Metadata {
-        // Backtests and verifications change nothing, and the ledger stands for the erasures.
+        // Backtests and verifications change nothing, the ledger stands for the erasures, and the queued
+        // labels start their own recall.
         let comes_back = |job: &&Arc<Job>| {
-            !job.state.is_over() && !job.is_backtest() && !job.is_verification() && job.erasure().is_none()
+            !job.state.is_over()
+                && !job.is_backtest()
+                && !job.is_verification()
+                && !job.is_recall()
+                && job.erasure().is_none()
         };
         Metadata {
             stored: self.stored.clone(),

@@ -18,7 +18,7 @@ use embergrid_types::{BindingId, Error, JobId, MapId, Result, unversioned};
 use super::{
     Change, check_limit, erasures,
     jobs::{self, active},
-    take,
+    recalls, take,
 };
 use crate::{
     backup::map::RestoredMap,
@@ -78,8 +78,19 @@ pub(crate) fn start(catalog: &mut Catalog, mut new: NewJob) -> Change {
         }
         JobTask::Erase(erasure) => match erasures::twin(catalog, map.id, &erasure.subjects) {
             Some(first) => jobs::answer(first, JobState::Running),
-            None => add(catalog, new, &erasures::stages(&map), None),
+            None => {
+                let (started, _) = add(catalog, new, &erasures::stages(&map), None)?;
+                Ok((started, recalls::fence(catalog, map.id)))
+            }
         },
+        JobTask::Recall { erasures } => {
+            catalog.check_recall(&map)?;
+            *erasures = map.erasures;
+            match catalog.unfinished_recall(map.id) {
+                Some(first) => jobs::answer(first.id, first.state),
+                None => add(catalog, new, &[JobStage::Recall], None),
+            }
+        }
         JobTask::Compact => {
             // The partitions that an earlier compaction has finished may hold the columns that are dropped
             // now.
@@ -95,11 +106,14 @@ pub(crate) fn start(catalog: &mut Catalog, mut new: NewJob) -> Change {
 
 /// Whether two jobs count towards the same limits.
 ///
-/// Backtests, erasures and verifications each form a class, and all other jobs share one. Any reader may
-/// start backtests, and a schedule starts verifications, so neither may displace the jobs of administrators.
+/// Backtests, erasures, verifications and recalls each form a class, and all other jobs share one. Any reader
+/// may start backtests, and the cluster itself starts verifications and recalls, so none of these may displace
+/// the jobs of administrators.
 fn is_same_class(one: &JobTask, other: &JobTask) -> bool {
     let class = |task: &JobTask| match task {
-        JobTask::Backtest { .. } | JobTask::Erase(_) | JobTask::Verify { .. } => Some(discriminant(task)),
+        JobTask::Backtest { .. } | JobTask::Erase(_) | JobTask::Verify { .. } | JobTask::Recall { .. } => {
+            Some(discriminant(task))
+        }
         _ => None,
     };
     class(one) == class(other)
@@ -115,6 +129,8 @@ fn check_limits(catalog: &Catalog, new: &NewJob) -> Result<()> {
             let own = alike().filter(|job| job.map_name == new.map).count();
             return check_limit("unfinished erasures of this map", own, MAX_JOBS);
         }
+        // Each map has one recall at most, which must not wait for the paused ones of other maps.
+        JobTask::Recall { .. } => return Ok(()),
         JobTask::Backtest { .. } if new.by.is_some() => {
             let own = alike().filter(|job| job.owner == new.by).count();
             check_limit("unfinished backtests of this user", own, MAX_BACKTESTS_OF_A_USER)?;

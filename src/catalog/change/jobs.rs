@@ -131,9 +131,10 @@ fn stall(catalog: &mut Catalog, id: JobId, reason: &str, at: Timestamp) -> Chang
 
 /// Pauses running jobs. The caller must raise the catalog's version, so that partitions stop their updates.
 pub(super) fn pause_all(catalog: &mut Catalog, is_affected: impl Fn(&Job) -> bool, reason: &str) {
-    // Backtests and verifications fail instead. They leave no rows half changed, and a paused one would take
-    // the place of another for ever.
-    fail(catalog, |job| (job.is_backtest() || job.is_verification()) && is_affected(job), reason);
+    // Backtests, verifications and recalls fail instead. They leave no rows half changed, and a paused one
+    // would take the place of another for ever.
+    let fails = |job: &Job| job.is_backtest() || job.is_verification() || job.is_recall();
+    fail(catalog, |job| fails(job) && is_affected(job), reason);
 
     for job in jobs_mut(catalog, |job| job.state == JobState::Running && is_affected(job)) {
         job.state = JobState::Paused;
@@ -187,6 +188,7 @@ fn set_state(catalog: &mut Catalog, id: JobId, state: JobState, at: Timestamp) -
             JobTask::Backtest { .. } => "start another: `embergrid binding backtest NAME`",
             JobTask::Rebuild { .. } => "start another: `embergrid job rebuild MAP`",
             JobTask::Verify { .. } => "start another: `embergrid job verify MAP`",
+            JobTask::Recall { .. } => "start another: `embergrid map recall MAP`",
             JobTask::Erase(_) => "start another: `embergrid map erase MAP VALUE`",
             JobTask::Backfill { .. } => "start another: `embergrid job backfill MAP`",
             JobTask::Compact => {
@@ -284,10 +286,10 @@ fn add_part(job: &mut Job, part: &JobPart) {
 /// Begins the next stage of a job, or ends the job.
 fn end_stage(job: &mut Job, at: Timestamp) {
     // A stage that has rejected rows and changed none fails the job. Scoring jobs, the only ones with a
-    // `binding`, are exempt, and so are rebuilds and verifications.
-    let changes_no_rows = job.is_rebuild() || job.is_verification();
+    // `binding`, are exempt, and so are rebuilds, verifications and recalls.
+    let is_exempt = job.binding.is_some() || job.is_rebuild() || job.is_verification() || job.is_recall();
     let has_only_rejected = job.tally.done == 0 && job.tally.rejected > 0;
-    if job.binding.is_none() && !changes_no_rows && has_only_rejected {
+    if !is_exempt && has_only_rejected {
         let reason = if job.is_update() {
             "it has rejected rows, and has updated none"
         } else {

@@ -32,6 +32,7 @@ pub(super) mod models;
 mod nodes;
 pub(super) mod processors;
 pub(super) mod providers;
+mod recalls;
 mod recovery;
 pub(crate) mod recreation;
 mod regroup;

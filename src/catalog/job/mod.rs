@@ -228,6 +228,11 @@ pub enum JobTask {
         /// The share of the entities that it compares.
         sample: Finite,
     },
+    /// Bringing rows back from the map's archive, and applying their queued labels (protocol rule 120).
+    Recall {
+        /// The map's [`erasures`](crate::map::Map::erasures) at its start. It must not go on after another.
+        erasures: u32,
+    },
 }
 
 /// The changes that an update job may make beyond those of an ordinary write.
@@ -305,6 +310,8 @@ pub enum JobStage {
     VerifyRows,
     /// Each node compares its live window states with rebuilt ones.
     VerifyStates,
+    /// Each node looks up the keys of its queued labels in the archive.
+    Recall,
 }
 
 impl JobStage {
@@ -335,6 +342,7 @@ impl JobStage {
                 | JobStage::RebuildContext
                 | JobStage::Purge
                 | JobStage::Backtest
+                | JobStage::Recall
                 | JobStage::VerifyRows
                 | JobStage::VerifyStates
         )
@@ -356,6 +364,7 @@ impl JobStage {
             JobStage::EraseCopies => "copies",
             JobStage::EraseArchive => "archive",
             JobStage::Purge => "purge",
+            JobStage::Recall => "recall",
             JobStage::VerifyStates => "states",
         }
     }
@@ -446,7 +455,7 @@ impl JobTask {
             }
             JobTask::Backfill { recompute, .. } => recompute.then_some(Action::Read(map)),
             JobTask::Compact => None,
-            JobTask::Verify { .. } => Some(Action::Read(map)),
+            JobTask::Verify { .. } | JobTask::Recall { .. } => Some(Action::Read(map)),
             JobTask::Update { .. } | JobTask::Rebuild { .. } | JobTask::Erase(_) => Some(Action::Update(map)),
         };
         std::iter::once(Action::Define(map)).chain(on_rows)
@@ -482,6 +491,11 @@ impl Job {
     /// Whether it is a verification.
     pub fn is_verification(&self) -> bool {
         matches!(self.task, JobTask::Verify { .. })
+    }
+
+    /// Whether it is a recall.
+    pub fn is_recall(&self) -> bool {
+        matches!(self.task, JobTask::Recall { .. })
     }
 
     /// The entities and the progress, if the job is an erasure.

@@ -59,6 +59,8 @@ pub struct ArchiveState {
     pub commit: u64,
     /// The contents of that manifest.
     pub summary: ArchiveSummary,
+    /// The queued labels in the last round.
+    pub labels: QueuedLabels,
     /// The number of the last request.
     pub requested: u64,
     /// The number of the last request that the archiver has fulfilled, or has failed at.
@@ -88,6 +90,15 @@ pub struct ArchiveSummary {
     pub newest: Option<Timestamp>,
 }
 
+/// The numbers of the labels that are queued for archived rows (protocol rule 120).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueuedLabels {
+    /// Those that wait for a recall.
+    pub waiting: u64,
+    /// Those that could not be applied.
+    pub failed: u64,
+}
+
 /// A request to the archiver. Every request is a *flush*: it is fulfilled when the archive has all that was
 /// committed before it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -105,6 +116,8 @@ pub struct ArchiveReport {
     pub commit: u64,
     /// The contents of that manifest.
     pub summary: ArchiveSummary,
+    /// The queued labels in the last round.
+    pub labels: QueuedLabels,
     /// The number of the last request that it has fulfilled, or has failed at.
     pub answered: u64,
     /// The error of the last round.
@@ -175,7 +188,7 @@ impl Catalog {
     /// The status of a map's archive, if it has one.
     pub fn archive_status(&self, map: &Map) -> Option<ArchiveStatus> {
         map.archive.as_ref()?;
-        let ArchiveState { summary, error, warning, .. } = self.archive_state(map.id);
+        let ArchiveState { summary, labels, error, warning, .. } = self.archive_state(map.id);
         let member = self.archive_node(map).and_then(|node| self.member(node));
         let error = if member.is_some() { error } else { Some(self.no_archive_node(map)) };
 
@@ -187,6 +200,8 @@ impl Catalog {
             bytes: summary.bytes,
             oldest: summary.oldest.map(|time| time.to_string()),
             newest: summary.newest.map(|time| time.to_string()),
+            waiting_labels: labels.waiting,
+            failed_labels: labels.failed,
             error: error.as_ref().map(with_hint),
             warning: warning.as_ref().map(with_hint),
         })
@@ -217,6 +232,7 @@ impl Catalog {
                 if report.commit >= state.commit {
                     state.commit = report.commit;
                     state.summary = report.summary;
+                    state.labels = report.labels;
                 }
                 if report.answered >= state.answered {
                     state.answered = report.answered;

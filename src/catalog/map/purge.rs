@@ -138,7 +138,11 @@ impl Job {
             JobTask::Rebuild { scope, .. } => scope.entities().is_some(),
             // A verification that is under way may yet report a row that it has read.
             JobTask::Verify { .. } => !self.state.is_over() || self.findings.has_examples(),
-            JobTask::Score { .. } | JobTask::Backfill { .. } | JobTask::Compact | JobTask::Erase(_) => false,
+            JobTask::Score { .. }
+            | JobTask::Backfill { .. }
+            | JobTask::Compact
+            | JobTask::Erase(_)
+            | JobTask::Recall { .. } => false,
         };
         let has_error = self.rejection.is_some() || (self.pause_reason.is_some() && self.erasure().is_none());
         !self.is_redacted && (names_values || has_error || self.condition.is_some())
@@ -160,7 +164,11 @@ impl Job {
             JobTask::Backtest { request, .. } => request.clear(),
             JobTask::Rebuild { scope, .. } => scope.redact(),
             JobTask::Verify { .. } => self.findings.remove_examples(),
-            JobTask::Score { .. } | JobTask::Backfill { .. } | JobTask::Compact | JobTask::Erase(_) => {}
+            JobTask::Score { .. }
+            | JobTask::Backfill { .. }
+            | JobTask::Compact
+            | JobTask::Erase(_)
+            | JobTask::Recall { .. } => {}
         }
     }
 }

@@ -69,6 +69,7 @@ pub(super) fn details(connector: &Connector) -> String {
         ("repeats", is_source.then(|| count(status.repeats))),
         ("filtered", (status.filtered > 0).then(|| count(status.filtered))),
         ("unmatched", (status.unmatched > 0).then(|| count(status.unmatched))),
+        ("queued labels", (status.queued > 0).then(|| count(status.queued))),
         (
             "ignored",
             (status.ignored > 0).then(|| format!("{} (deletes and truncations)", count(status.ignored))),

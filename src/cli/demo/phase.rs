@@ -131,6 +131,7 @@ mod tests {
             too_late: false,
             overwrote: false,
             unordered: false,
+            queued: false,
             uncounted: Vec::new(),
             ignored: Vec::new(),
             missed: false,

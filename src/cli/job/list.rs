@@ -35,6 +35,7 @@ impl List {
                     JobKind::Rebuild => "(rebuild)".to_owned(),
                     JobKind::Erasure => "(erasure)".to_owned(),
                     JobKind::Verification => "(verify)".to_owned(),
+                    JobKind::Recall => "(recall)".to_owned(),
                 },
                 job.condition.unwrap_or_default(),
                 job.state.to_string(),

@@ -107,6 +107,7 @@ pub(super) fn text(job: &report::Job) -> String {
             )
         }
         JobKind::Verification => (format!("verifies the features of {}", job.map), "read"),
+        JobKind::Recall => (format!("applies the queued labels of {}", job.map), "done"),
         JobKind::Compaction => (format!("frees the memory of dropped columns of {}", job.map), "done"),
         JobKind::Erasure => (format!("erases entities of {}", job.map), "done"),
         JobKind::Backfill if job.recompute => (format!("recomputes the windows of {}", job.map), "done"),

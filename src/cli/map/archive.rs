@@ -33,9 +33,8 @@ impl Archive {
     }
 }
 
-fn describe(
-    ArchiveStatus { events, changes, files, bytes, oldest, newest, warning, .. }: &ArchiveStatus,
-) -> String {
+fn describe(status: &ArchiveStatus) -> String {
+    let ArchiveStatus { events, changes, files, bytes, oldest, newest, warning, .. } = status;
     let mut lines = vec![
         format!("events   {}", count(*events)),
         format!("changes  {}", count(*changes)),
@@ -43,6 +42,13 @@ fn describe(
     ];
     lines.extend(oldest.iter().map(|time| format!("oldest   {time}")));
     lines.extend(newest.iter().map(|time| format!("newest   {time}")));
+    if status.waiting_labels > 0 || status.failed_labels > 0 {
+        lines.push(format!(
+            "labels   {} waiting, {} failed",
+            count(status.waiting_labels),
+            count(status.failed_labels)
+        ));
+    }
     lines.extend(warning.iter().map(|warning| format!("warning  {warning}")));
     lines.join("\n")
 }

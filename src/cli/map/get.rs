@@ -1,6 +1,7 @@
 //! `embergrid map get`: reads one row by its key, and prints it.
 
 use clap::Args;
+use embergrid_base::row::enrichment::recall_hint;
 use embergrid_types::{Error, Key};
 
 use crate::{command_env::CommandEnv, failure::Result, row_text};
@@ -25,12 +26,16 @@ impl Get {
         let key = Key::parse(&self.key, map.description().key_kind, self.affinity.as_deref())?;
         let row = map.get_raw(&key).await?.ok_or_else(|| {
             let error = Error::not_found(format!("the map {} has no row {key}", self.map));
-            match self.affinity {
-                None => {
-                    error.hint("if it was written with an affinity, give `--affinity`: it is part of the key")
-                }
-                Some(_) => error,
+            let mut hints = Vec::new();
+            if self.affinity.is_none() {
+                hints.push(
+                    "if it was written with an affinity, give `--affinity`: it is part of the key".to_owned(),
+                );
             }
+            if map.description().has_archive {
+                hints.push(recall_hint(&self.map));
+            }
+            if hints.is_empty() { error } else { error.hint(hints.join("; ")) }
         })?;
         row_text::print(env.output, &key, &row)
     }

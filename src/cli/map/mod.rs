@@ -23,6 +23,7 @@ mod list;
 mod load;
 mod put;
 mod query;
+mod recall;
 mod remove;
 mod retrieval;
 mod send;
@@ -54,6 +55,7 @@ enum Command {
     Update(update::Update),
     Correct(correct::Correct),
     Label(label::Label),
+    Recall(recall::Recall),
     Export(export::Export),
     Archive(archive::Archive),
     Query(query::Query),
@@ -77,6 +79,7 @@ impl Map {
             Command::Update(command) => command.run(env).await,
             Command::Correct(command) => command.run(env).await,
             Command::Label(command) => command.run(env).await,
+            Command::Recall(command) => command.run(env).await,
             Command::Export(command) => command.run(env).await,
             Command::Archive(command) => command.run(env).await,
             Command::Query(command) => command.run(env).await,

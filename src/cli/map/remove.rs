@@ -2,6 +2,7 @@
 //! condition.
 
 use clap::Args;
+use embergrid_base::row::enrichment::recall_hint;
 use embergrid_client::{Map, Removal, Sql};
 use embergrid_service::row_json::{Old, Removed, keyed};
 use embergrid_types::Key;
@@ -66,6 +67,9 @@ impl Remove {
         let text = match &old {
             Some(old) => format!("removed {key}, version {}", old.version),
             None if applied => format!("removed {key}"),
+            None if map.description().has_archive => {
+                format!("there was no {key} ({})", recall_hint(&self.map))
+            }
             None => format!("there was no {key}"),
         };
         Ok(env.output.answer(&object, text)?)

@@ -144,6 +144,7 @@ impl Sending {
                 }
                 return Ok(());
             }
+            Ok(RowOutcome::Queued) => return Ok(()),
             Ok(RowOutcome::Absent) => (&mut self.absent_keys, "absent: no row has"),
             Ok(RowOutcome::Ambiguous) => (&mut self.ambiguous_keys, "ambiguous: several rows have"),
             Err(error) if self.plan.skips(&error) => {
@@ -168,8 +169,12 @@ impl Sending {
 /// A report as text: the `counts` of the command, the other counts that are not zero, `end`, and a line for
 /// each note.
 pub(super) fn summary(report: &LoadReport, counts: &[(u64, &str)], end: &str) -> String {
-    let rare =
-        [(report.failed, "failed"), (report.unsent, "not sent"), (report.late, "too late for features")];
+    let rare = [
+        (report.queued, "queued"),
+        (report.failed, "failed"),
+        (report.unsent, "not sent"),
+        (report.late, "too late for features"),
+    ];
     let counts = counts.iter().chain(rare.iter().filter(|(rows, _)| *rows > 0));
     let counts = String::from_iter(counts.map(|(rows, what)| format!(", {} {what}", count(*rows))));
     let mut lines = vec![format!("{} read{counts}{end}", counted(report.read, "row"))];

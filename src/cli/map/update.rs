@@ -18,7 +18,8 @@ use crate::{command_env::CommandEnv, failure::Result, interrupt::Interrupt};
 ///
 /// If the file lacks the map's affinity column, the command scans the map to find the rows.
 ///
-/// In an event map, you can update only labels. Use `map correct` for other columns.
+/// In an event map, you can update only labels. Use `map correct` for other columns. Labels for rows that
+/// have left memory for the map's archive are queued: see `map recall`.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid map update payments labels.csv")]
 pub(super) struct Update {

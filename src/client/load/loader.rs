@@ -289,7 +289,7 @@ impl Loader {
         match step {
             Step::Send(entries) => part = entries,
             Step::Scan(mut lookup) => {
-                self.map.scan_keys(|key| lookup.offer(key)).await?;
+                self.map.find_keys(&mut lookup).await?;
                 self.queue.lookup = Some(lookup);
             }
             Step::Release(updates) => {
@@ -310,11 +310,14 @@ impl Loader {
         answers.reserve(part.len());
         for (put, entry) in self.write(&mut part).await.into_iter().zip(part) {
             let settled = match &put {
-                Ok(put) if may_hold => self.queue.settle(entry, put.applied),
+                Ok(put) if may_hold => self.queue.settle(entry, put.applied || put.queued),
                 _ => Some(entry),
             };
-            let result =
-                put.map(|put| if put.applied { RowOutcome::Applied(put) } else { RowOutcome::Absent });
+            let result = put.map(|put| match put {
+                Put { applied: true, .. } => RowOutcome::Applied(put),
+                Put { queued: true, .. } => RowOutcome::Queued,
+                _ => RowOutcome::Absent,
+            });
             if let Some(entry) = settled {
                 answers.push(self.record(entry, result));
             }

@@ -173,6 +173,8 @@ impl Map {
     /// keys, the last update wins. A key takes its affinity from the value. If the value has no affinity, the
     /// client [scans the map](Loader) for the key. The call requires the grants `read` and `write`.
     ///
+    /// In a map with an archive, the update of a row that is not in memory is [queued](RowOutcome::Queued).
+    ///
     /// # Errors
     /// If a scan fails, the updates that needed no scan may have been applied.
     ///

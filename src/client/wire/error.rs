@@ -32,6 +32,7 @@ impl From<Class> for v1::ErrorClass {
             Class::Denied => v1::ErrorClass::Denied,
             Class::Internal => v1::ErrorClass::Internal,
             Class::Outdated => v1::ErrorClass::Outdated,
+            Class::Queued => v1::ErrorClass::Queued,
         }
     }
 }
@@ -50,6 +51,7 @@ impl From<v1::ErrorClass> for Class {
             v1::ErrorClass::Denied => Class::Denied,
             v1::ErrorClass::Internal => Class::Internal,
             v1::ErrorClass::Outdated => Class::Outdated,
+            v1::ErrorClass::Queued => Class::Queued,
         }
     }
 }
@@ -86,7 +88,7 @@ pub fn to_status(error: Error) -> Status {
         Class::Unauthenticated => Code::Unauthenticated,
         Class::Denied => Code::PermissionDenied,
         Class::Internal => Code::Internal,
-        Class::Outdated => Code::FailedPrecondition,
+        Class::Outdated | Class::Queued => Code::FailedPrecondition,
     };
 
     let mut wire = v1::Error::from(error.clone());
@@ -165,6 +167,7 @@ mod tests {
             Class::Denied,
             Class::Internal,
             Class::Outdated,
+            Class::Queued,
         ] {
             assert_eq!(from_status(to_status(Error::new(class, "x"))).class, class);
         }

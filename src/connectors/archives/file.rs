@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use embergrid_core::{
-    archive::{DataFile, FileReader, FileWriter, Image, StoredFile, compare_keys},
+    archive::{DataFile, FileReader, FileWriter, Image, StoredFile, is_selected},
     job::HostFuture,
     partition::MapView,
 };
@@ -169,11 +169,7 @@ impl Decoding {
                             continue;
                         }
                         let image = self.decoder.image(&batch, row)?;
-                        if lookup
-                            .keys
-                            .binary_search_by(|key| compare_keys(key.packed(), image.record.key()))
-                            .is_err()
-                        {
+                        if !is_selected(&lookup.keys, image.record.key()) {
                             continue;
                         }
                         image

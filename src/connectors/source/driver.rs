@@ -280,6 +280,7 @@ impl Driver {
                 observed.has_untraced_update |= counts.untraced > 0;
                 observed.removals += u64::from(counts.removals + counts.replacements);
                 observed.unmatched += u64::from(counts.unmatched);
+                observed.queued += u64::from(counts.queued);
                 observed.overwrites += u64::from(counts.overwrites);
                 observed.differing += u64::from(counts.differing);
                 if let Some(column) = counts.undated_label {

@@ -11,10 +11,14 @@
 //! A step that fails may leave files that no manifest lists. The name of a file has the number of the commit
 //! that it was written for. Once that number is taken, the file can never be added, and a *sweep* deletes it.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use embergrid_catalog::{
-    ArchiveChange, ArchiveReport, ArchiveRequest, Catalog, Command, Job, JobChange, JobStage,
+    ArchiveChange, ArchiveReport, ArchiveRequest, Catalog, Command, Job, JobChange, JobStage, QueuedLabels,
 };
 use embergrid_types::{Class, Error, MapId, Now, PartitionId, Result, Timestamp};
 
@@ -28,7 +32,10 @@ use super::{
     round::{self, Flush, Pages},
     store::{check_owner, load},
 };
-use crate::{job::HostFuture, partition::MapView};
+use crate::{
+    job::HostFuture,
+    partition::{MapView, QueueCounts},
+};
 
 /// The longest wait between two checks for work.
 const POLL: Duration = Duration::from_millis(250);
@@ -103,6 +110,8 @@ pub struct Archiver {
     /// The number of the last request that it is working on, and the progress of that.
     request: Option<(u64, Flush)>,
     erasure: Option<Erasure>,
+    /// The queued labels of each partition, as of its last page.
+    queued: BTreeMap<PartitionId, QueueCounts>,
     /// What it has to tell the catalog, and what it has told.
     report: ArchiveReport,
     reported: Option<ArchiveReport>,
@@ -134,6 +143,7 @@ impl Archiver {
             manifest: None,
             request: None,
             erasure: None,
+            queued: BTreeMap::new(),
             report: ArchiveReport::default(),
             reported: None,
             has_backlog: false,
@@ -303,6 +313,7 @@ impl Archiver {
 
         self.has_backlog = pages.values().any(|page| !page.is_complete());
         self.release(step, &pages, additions.repeats).await?;
+        self.follow_labels(step, &pages).await;
 
         if let Some((_, flush)) = &mut self.request {
             flush.advance(&pages);
@@ -314,6 +325,24 @@ impl Archiver {
             erasure.flush.advance(&pages);
         }
         failure.map_or(Ok(()), Err)
+    }
+
+    /// Counts the queued labels, and starts a recall if any wait and the map has none (protocol rule 120).
+    async fn follow_labels(&mut self, step: &Step, pages: &Pages) {
+        self.queued.extend(pages.iter().map(|(partition, page)| (*partition, page.queued)));
+        let mut total = QueueCounts::default();
+        for counts in self.queued.values() {
+            total += *counts;
+        }
+        self.report.labels = QueuedLabels { waiting: total.waiting, failed: total.failed };
+
+        // If no recall can start now, as during an erasure, a later round tries again.
+        if total.needs_recall()
+            && step.catalog.unfinished_recall(self.map).is_none()
+            && let Ok(recall) = step.catalog.new_recall(&step.view.map, total.waiting, step.now)
+        {
+            drop(self.cluster.propose(Command::StartJob(recall)).await);
+        }
     }
 
     /// Notes the outcome of a round, and answers the request that it has fulfilled or failed.

@@ -3,7 +3,7 @@
 use std::{cmp::Ordering, fmt};
 
 use embergrid_base::row::RowRef;
-use embergrid_types::{Error, KeyRef, Result, Timestamp, affinity_of};
+use embergrid_types::{Error, Key, KeyRef, Result, Timestamp, affinity_of};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -49,6 +49,16 @@ impl Image {
 pub fn compare_keys(one: &[u8], other: &[u8]) -> Ordering {
     let value = |packed| KeyRef::from_packed(packed).ok();
     value(one).cmp(&value(other)).then_with(|| affinity_of(one).cmp(&affinity_of(other)))
+}
+
+/// Whether a packed key is among the sorted `keys`, of which one without an affinity matches any.
+pub fn is_selected(keys: &[Key], packed: &[u8]) -> bool {
+    let Ok(value) = KeyRef::from_packed(packed) else { return false };
+
+    // A key without an affinity is the first of its value.
+    let first = keys.get(keys.partition_point(|key| key.payload() < value));
+    first.is_some_and(|key| key.payload() == value && key.affinity().is_none())
+        || keys.binary_search_by(|key| compare_keys(key.packed(), packed)).is_ok()
 }
 
 /// A day in UTC, counted from 1 January 1970.

@@ -113,7 +113,7 @@ impl Reader {
         let images = files.data.get(&self.path).ok_or_else(|| Error::not_found("there is no such file"))?;
         let schema = self.view.map.schema().ok_or_else(|| Error::internal("a plain map is archived"))?;
         let is_selected = |image: &&Image| {
-            self.keys.as_ref().is_none_or(|keys| keys.iter().any(|key| key.packed() == image.record.key()))
+            self.keys.as_ref().is_none_or(|keys| super::is_selected(keys, image.record.key()))
         };
 
         let mut batch = Vec::new();

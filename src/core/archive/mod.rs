@@ -42,7 +42,7 @@ mod tests;
 
 pub use self::{
     archiver::{Archiver, Cluster, Sizes},
-    image::{Day, Image, compare_keys},
+    image::{Day, Image, compare_keys, is_selected},
     manifest::{DataFile, Manifest, Table, Watermark},
     memory_store::MemoryStore,
     partition::{LocalPartition, Page, PageQuery, Release},

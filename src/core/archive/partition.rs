@@ -15,12 +15,18 @@ use serde::{Deserialize, Serialize};
 use super::{Watermark, image::TimeColumns};
 use crate::{
     job::{HostFuture, yield_now},
-    partition::{ArchivePosition, ArchiveStep, JobWork, MapView, RESTORED, UnarchivedChange, WorkReply},
+    partition::{
+        ArchivePosition, ArchiveStep, JobWork, MapView, QueueCounts, RESTORED, StoredQueue, UnarchivedChange,
+        WorkReply,
+    },
     store::{Cursor, NotServing, Reader, Record},
 };
 
 /// A scan gives its thread to other tasks after about this many rows.
 const SLICE_ROWS: usize = 16_384;
+
+/// The same for the queues of labels, which have to be decoded.
+const SLICE_QUEUES: usize = 2_048;
 
 /// The most rows, and bytes, that one log entry removes.
 const BATCH_ROWS: usize = 256;
@@ -65,6 +71,8 @@ pub struct Page {
     pub(super) upto: RowVersion,
     /// In the order of the log.
     pub(super) items: Vec<Item>,
+    /// The labels that are queued for archived rows (protocol rule 120).
+    pub(super) queued: QueueCounts,
 }
 
 /// Something that has happened to a row.
@@ -144,8 +152,18 @@ impl PageQuery {
         items.sort_by_key(|(version, _)| *version);
         let upto = last_version_within(&items, self.max_bytes).unwrap_or(position.version);
         let items = items.into_iter().take_while(|(version, _)| *version <= upto).map(|(_, item)| item);
-        Ok(Page { position, upto, items: items.collect() })
+        Ok(Page { position, upto, items: items.collect(), queued: count_queued(partition, self.map).await? })
     }
+}
+
+async fn count_queued(partition: &dyn LocalPartition, map: MapId) -> Result<QueueCounts> {
+    let mut counts = QueueCounts::default();
+    for queues in StoredQueue::read_all(partition.reader(), map, || partition.mono_us())?.chunks(SLICE_QUEUES)
+    {
+        counts += QueueCounts::of(queues, None)?;
+        yield_now().await;
+    }
+    Ok(counts)
 }
 
 /// Identifies a row between two writes.

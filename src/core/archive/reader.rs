@@ -22,7 +22,7 @@ use crate::{partition::MapView, store::Record};
 pub struct Selection {
     /// Skips the days in which no event and no label has this time or a later one.
     pub since: Option<Timestamp>,
-    /// Looks up only these keys.
+    /// Looks up only these keys. One without an affinity matches every key that has its value.
     pub keys: Option<Vec<Key>>,
 }
 
@@ -167,8 +167,8 @@ impl ArchiveReader {
         }
 
         let Some(keys) = &self.keys else { return true };
-        let first = keys.partition_point(|key| is_below(key, &file.first_key));
-        keys.get(first).is_some_and(|key| !is_below(&file.last_key, key))
+        let first = keys.partition_point(|key| key.payload() < file.first_key.payload());
+        keys.get(first).is_some_and(|key| key.payload() <= file.last_key.payload())
     }
 
     fn begin_merge(&self, day: Day) -> Merge {

@@ -24,7 +24,7 @@ pub trait Store: Send + Sync {
     fn create(&self, view: &Arc<MapView>) -> Result<Box<dyn FileWriter>>;
 
     /// Opens a file, whose images it packs by the schema in `view`. With `keys`, which are
-    /// [sorted](super::compare_keys), it returns only the images of those.
+    /// [sorted](super::compare_keys), it returns only the images that those [select](super::is_selected).
     ///
     /// The call and its reader fail with `not_found` if the file is gone, and with `invalid` if it is damaged.
     fn open<'a>(

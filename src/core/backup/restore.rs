@@ -36,10 +36,10 @@ impl Block {
         };
         let map = Arc::clone(view.maps.get(&owner).ok_or_else(undefined)?);
 
-        // Rows and watermarks are restored as they are. Any other table must hold window states.
+        // Rows, watermarks and queued labels are restored as they are. Any other table must hold window states.
         let work = if table == MapId::WATERMARKS {
             JobWork::RestoreRows(table, rows)
-        } else if table == owner || table == owner.delivery_watermarks() {
+        } else if [owner, owner.delivery_watermarks(), owner.queued_labels()].contains(&table) {
             if table == owner
                 && let Some(schema) = map.map.schema()
             {

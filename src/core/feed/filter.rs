@@ -85,8 +85,8 @@ impl RowFilter {
         slice: &StepBudget,
         mut emit: impl FnMut(Event),
     ) -> Result<()> {
-        // A change of the time to live alone is not an event.
-        if matches!(change, Change::Metadata { .. }) {
+        // A change of the time to live alone is not an event, and neither is the return of an archived row.
+        if matches!(change, Change::Metadata { .. } | Change::Recall { .. }) {
             return Ok(());
         }
         let Some((map, old, new)) = change.row() else { return Ok(()) };

@@ -27,7 +27,9 @@ use embergrid_types::{Backoff, Error, Key, PartitionId, Result, RowVersion, Time
 
 use super::{Pass, pace::next_batch, pass::Target};
 use crate::{
-    partition::{Amendment, Barrier, BarrierPosition, EraseStep, JobWork, LatestPlan, MapView, Rebase},
+    partition::{
+        Amendment, Barrier, BarrierPosition, EraseStep, JobWork, LatestPlan, MapView, Rebase, StoredQueue,
+    },
     store::Record,
 };
 
@@ -52,6 +54,7 @@ pub(super) async fn rows(target: &Target<'_>) -> Result<JobPart> {
         target.store(JobWork::Erase(eraser.clone(), EraseStep::Rows(keys))).await?;
     }
     remove_latest_rows(target, &eraser).await?;
+    remove_queued_labels(target, &eraser).await?;
 
     // An event that was delivered after the next stage would bring its values back into a window state. Only
     // a map with sections, the windows of other entities, sends events through the outbox.
@@ -78,6 +81,21 @@ async fn remove_latest_rows(target: &Target<'_>, eraser: &Arc<Eraser>) -> Result
     };
     while let Some(entities) = next_batch(&mut rows, target.pass.batch_rows(), &select).await? {
         target.submit(JobWork::Erase(eraser.clone(), EraseStep::LatestRows(entities))).await?;
+    }
+    Ok(())
+}
+
+/// Removes the labels that are queued for archived rows of the entities (protocol rule 120). Without its row,
+/// a label can be attributed only by its key and its affinity.
+async fn remove_queued_labels(target: &Target<'_>, eraser: &Arc<Eraser>) -> Result<()> {
+    let mut queues =
+        StoredQueue::read_all(&target.reader, target.map.map.id, || target.now_us())?.into_iter();
+    let select = |queue: StoredQueue, _: &StepBudget| {
+        let key = queue.key()?;
+        Ok(eraser.owns_row(&key, None).then_some((key.packed().len(), key)))
+    };
+    while let Some(keys) = next_batch(&mut queues, target.pass.batch_rows(), &select).await? {
+        target.submit(JobWork::Erase(eraser.clone(), EraseStep::QueuedLabels(keys))).await?;
     }
     Ok(())
 }

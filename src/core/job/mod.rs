@@ -19,6 +19,7 @@ mod host;
 mod pace;
 mod pass;
 mod rebuild;
+pub(crate) mod recall;
 pub(crate) mod replay;
 mod retry;
 pub(crate) mod score;

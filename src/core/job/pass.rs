@@ -21,8 +21,8 @@ use embergrid_definitions::rolling::Horizons;
 use embergrid_types::{Class, Error, MapId, PartitionId, Result, Timestamp};
 
 use super::{
-    Host, Sources, compact::compact, erase, rebuild::rebuild, replay::replay, retry::Retries, score::score,
-    seed, update::update, verify,
+    Host, Sources, compact::compact, erase, rebuild::rebuild, recall::recall, replay::replay, retry::Retries,
+    score::score, seed, update::update, verify,
 };
 use crate::{
     partition::{Amendment, Barrier, BarrierPosition, JobWork, MapView, Rebase, View, WorkReply},
@@ -70,6 +70,7 @@ impl Pass {
             JobStage::EraseCopies => erase::copies(&target()?).await?,
             JobStage::EraseArchive => return Err(Error::internal("only the archiver runs this stage")),
             JobStage::Purge => return erase::purge(&self, &partitions).await,
+            JobStage::Recall => return recall(&self, &partitions).await,
             JobStage::Replay => return replay(&self, &partitions).await,
             JobStage::VerifyRows => return verify::rows::verify(&self, &partitions).await,
             JobStage::VerifyStates => return verify::states::verify(&self, &partitions).await,

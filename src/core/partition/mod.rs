@@ -90,6 +90,7 @@ pub use messages::{
     job_batch::{EraseStep, JobBatch, JobWork},
     proposal::Proposal,
     rebuild::{JournalPosition, JournalReading, Rebuild, RebuiltState, SeedHorizon},
+    recall::{FoundEvent, QueueEdit, RecalledKey, SettledLabels},
     reply::WorkReply,
     source_batch::{
         BatchReply, RecordCounts, RecordOp, Replacement, ReplacementKind, RetryGuard, SnapshotKind,
@@ -109,6 +110,7 @@ pub use replica::{
     log::{Gone, Log, LogRange, PurgedEntries},
     packed::PackedEntry,
     persistence::{DiskWrite, Receipt},
+    queued_labels::{LabelFailure, LabelQueue, QueueCounts, QueuedLabel, StoredQueue},
     sessions::SessionCopy,
     snapshot::{Part, Snapshot},
     window_states::{Definition, Definitions, WindowChange},

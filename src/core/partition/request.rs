@@ -110,7 +110,8 @@ pub enum Op {
     },
     /// Computes the new row from the current one. The expiry stays. Rejected if there is no row.
     Update(Arc<Update>),
-    /// Sets some columns of the current row. The expiry stays. Not applied if there is no row.
+    /// Sets some columns of the current row. The expiry stays. If there is no row, it is not applied, or
+    /// queued in a map with an archive.
     Patch(Patch),
     /// Runs an entry processor, which may create, change or remove the row. Not applied if it does none of
     /// that.
@@ -190,6 +191,8 @@ pub struct Outcome {
     /// The write stopped waiting for the earlier rows of its batch, so its features may not count all of them
     /// (rule 93).
     pub unordered: bool,
+    /// The patch is not applied yet, but queued until its row has been recalled from the archive (rule 120).
+    pub queued: bool,
     /// The columns that the write has corrected after a window counted them, if any. Like `value`, it is a
     /// thin pointer to keep the outcome small.
     pub uncounted: Option<Arc<Vec<String>>>,

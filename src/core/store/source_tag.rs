@@ -17,6 +17,7 @@
 //! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_types::{ConnectorId, SplitId};
+use serde::{Deserialize, Serialize};
 
 /// The number of low bits that a tag keeps of a position. Its other 16 bits are the low ones of the source's
 /// id.
@@ -27,7 +28,7 @@ const POSITION_MASK: u64 = (1 << POSITION_BITS) - 1;
 ///
 /// In a state map, the fields are the low 32 bits of the source and of the split. In an event map, both
 /// together hold [a position](Self::at_position). The tag itself does not record which form it has.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceTag {
     source: u32,
     split: u32,

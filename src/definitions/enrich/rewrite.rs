@@ -20,6 +20,7 @@ use embergrid_base::row::{
     label::{BoolLabel, Changes, check_stated},
 };
 use embergrid_types::{Error, Result, Timestamp};
+use serde::{Deserialize, Serialize};
 
 /// A write of a row, as far as its labels depend on it.
 #[derive(Clone, Copy, Debug)]
@@ -47,7 +48,7 @@ pub struct Rewrite<'a> {
 }
 
 /// The time that the change of a `bool` label gets if its write states none.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Dating {
     /// The present. In history, and in a row that awaits its replay, the write is rejected instead: it most
     /// likely brings an old label.

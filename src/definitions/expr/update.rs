@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use embergrid_base::row::{Builder, Column, Kind, RowRef, check_rounding, keep_missing};
+use embergrid_base::row::{Builder, Column, Kind, Patch, RowRef, Schema, check_rounding, keep_missing};
 use embergrid_types::{Error, KeyRef, Result, SchemaId};
 use sqlparser::ast;
 
@@ -141,16 +141,42 @@ impl Update {
                 builder.set(column, value)?;
             }
         }
-        for assignment in &self.assignments {
-            let value: Value<'_> = assignment.value.eval(&row_input)?;
-            builder
-                .set(assignment.column, value.scalar())
-                .map_err(|error| error.within(format_args!("SET {}", assignment.name)))?;
-        }
+        self.assign(&row_input, &mut builder)?;
 
         // A missing value, one that should be there but could not be had, reads as null. It must not become
         // an ordinary null by being copied or computed with, because rules tell the two apart.
         keep_missing(row, builder.finish()?, |column| self.comes_from_missing(row, column))
+    }
+
+    /// The patch that has the same effect on the row with this key, or `None` if the update has a condition
+    /// or reads a column. `schema` must be the one that it was checked against.
+    ///
+    /// # Errors
+    /// `invalid` if an expression fails, or a value does not fit its column.
+    pub fn to_patch(&self, schema: &Schema, key: KeyRef<'_>) -> Result<Option<Patch>> {
+        let reads_row = |assignment: &Assignment| assignment.value.columns().next().is_some();
+        if self.condition.is_some() || self.assignments.iter().any(reads_row) {
+            return Ok(None);
+        }
+
+        let blank = Builder::new(schema).finish_partial()?;
+        let steps = StepBudget::for_row();
+        let mut values = Builder::new(schema);
+        self.assign(&RowInput::row(RowRef::trusted(schema, &blank)?, key, &steps), &mut values)?;
+
+        let columns = self.assignments.iter().map(|assignment| assignment.column);
+        Patch::new(schema, columns, values.finish_partial()?).map(Some)
+    }
+
+    /// Evaluates the assignments, and sets their columns in `builder`.
+    fn assign(&self, row_input: &RowInput<'_>, builder: &mut Builder<'_>) -> Result<()> {
+        for assignment in &self.assignments {
+            let value: Value<'_> = assignment.value.eval(row_input)?;
+            builder
+                .set(assignment.column, value.scalar())
+                .map_err(|error| error.within(format_args!("SET {}", assignment.name)))?;
+        }
+        Ok(())
     }
 
     /// Whether the new value of a column comes from a value that is missing in the old `row`.
@@ -221,8 +247,6 @@ fn check_assignable(column: &Column, value_type: Type, at: &str) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use embergrid_base::row::Schema;
-
     use super::*;
 
     #[test]

@@ -7,7 +7,7 @@
 //! Numbered rules are those of `src/docs/internals/protocol.md`.
 
 use embergrid_core::{
-    partition::read_coverage,
+    partition::{StoredQueue, read_coverage},
     query::{EntityWindows, WindowTable},
     store::{Cursor, NotServing, PREFETCH_BATCH, Reader, Record, TableReader, prefetch},
 };
@@ -56,6 +56,12 @@ impl Grid {
     ) -> Result<T> {
         let shared = &self.inner.shared;
         shared.read(partition, |reader| reader.read_table(map, read, || shared.clock.mono_us()))
+    }
+
+    /// The labels that are queued for the archived rows of a map, in a partition that this node leads.
+    pub fn label_queues(&self, map: MapId, partition: PartitionId) -> Result<Vec<StoredQueue>> {
+        let shared = &self.inner.shared;
+        shared.read(partition, |reader| StoredQueue::read_all(reader, map, || shared.clock.mono_us()))
     }
 
     /// Like [`read_table`](Self::read_table), for rows that a client will see: it fails while the map has

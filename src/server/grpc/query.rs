@@ -6,7 +6,7 @@ use bytes::Bytes;
 use embergrid_catalog::Action;
 use embergrid_client::wire::v1;
 use embergrid_service::{
-    Caller, Query, RowForm, Service, SqlResult, bind_encoded,
+    Caller, Query, RowForm, Service, SqlResult, bind_encoded, rows,
     sql_messages::{self, first_reply},
     stream,
 };
@@ -20,6 +20,9 @@ use tonic::{codegen::BoxStream, metadata::MetadataMap};
 
 use super::{grid::open_map, streaming};
 
+/// The most archived keys in one message. A key has at most 1 KiB.
+const KEYS_PER_REPLY: usize = 1_000;
+
 /// Starts a query. It ends when its stream is dropped, or at the client's deadline.
 pub(super) async fn open(
     service: &Service,
@@ -29,6 +32,15 @@ pub(super) async fn open(
 ) -> Result<BoxStream<v1::QueryReply>> {
     let map = open_map(service, caller, "Grid/Query", Action::Read, &request.map)?;
     service.check_identity(&map, request.expected)?;
+    if !request.archived_ids.is_empty() {
+        let ids = request.archived_ids.into_iter().map(|id| rows::key(Some(id))).collect::<Result<_>>()?;
+        let keys = service.archived_keys(&map, ids).await?;
+        let keyed = |key| v1::KeyedRow { key: Some(rows::wire_key(key)), ..Default::default() };
+        let pages = keys
+            .chunks(KEYS_PER_REPLY)
+            .map(|page| Ok(v1::QueryReply { rows: page.iter().map(keyed).collect() }));
+        return Ok(until_deadline(iter(Vec::from_iter(pages)).boxed(), timeout.map(sleep)));
+    }
 
     if request.recompute && !request.archive {
         return Err(Error::invalid("`recompute` applies only to the rows of an archive")

@@ -97,7 +97,7 @@ pub(super) async fn update(call: Call) -> Result<Response> {
         Ok((key, Verb::from(patch)))
     };
     let encode: Encode = |page, map, key, done| match done.written()? {
-        outcome if outcome.applied => page.push(&keyed(key, written(map, key, &outcome)?)),
+        outcome if outcome.applied || outcome.queued => page.push(&keyed(key, written(map, key, &outcome)?)),
         _ => Err(map.explain_missing_row(no_row(map, key))),
     };
 

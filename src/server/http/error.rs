@@ -53,7 +53,7 @@ impl IntoResponse for Rejection {
         let code = match error.class {
             Class::Invalid => StatusCode::BAD_REQUEST,
             Class::NotFound => StatusCode::NOT_FOUND,
-            Class::Conflict => StatusCode::CONFLICT,
+            Class::Conflict | Class::Queued => StatusCode::CONFLICT,
             Class::Overloaded => StatusCode::TOO_MANY_REQUESTS,
             Class::NotPrimary | Class::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
             Class::Deadline => StatusCode::GATEWAY_TIMEOUT,

@@ -310,7 +310,14 @@ fn measure(grid: &Grid) {
     let archives = catalog.maps().filter_map(|map| {
         let status = catalog.archive_status(map)?;
         let is_failing = status.error.is_some() || status.warning.is_some();
-        Some(ArchiveState { map: &map.name, events: status.events, bytes: status.bytes, is_failing })
+        Some(ArchiveState {
+            map: &map.name,
+            events: status.events,
+            bytes: status.bytes,
+            is_failing,
+            waiting_labels: status.waiting_labels,
+            failed_labels: status.failed_labels,
+        })
     });
 
     grid.metrics().observe_cluster(&ClusterState {

@@ -32,7 +32,7 @@ use super::{call::Call, decode, encode::respond, parameter, route::Need};
 
 /// The result of a put or an update. A condition that was not met is a conflict.
 pub(super) fn written<'a>(map: &'a MapView, key: &Key, outcome: &'a Outcome) -> Result<Written<'a>> {
-    match (outcome.applied, outcome.version) {
+    match (outcome.applied || outcome.queued, outcome.version) {
         (true, _) => Written::of_outcome(map, outcome),
         (false, Some(version)) => Err(Error::conflict(format!("the row {key} exists, in version {version}"))),
         (false, None) => Err(Error { class: Class::Conflict, ..no_row(map, key) }),

@@ -5,7 +5,7 @@
 //!   are encoded. [`connectors`] and [`processors`] add what sources, sinks and entry processors need.
 //!   [`changes`] has the calls of a second approver.
 //! - [`jobs`] starts and controls long work on the rows of a map. [`forget`] drops the window states of
-//!   entities, and [`review`] has the calls of an analyst.
+//!   entities, [`review`] has the calls of an analyst, and [`recall`] brings archived rows back.
 //! - [`cluster`] changes nodes and partitions, and [`status`] reports on them. [`security`] manages access
 //!   tokens and the cluster's CA.
 //! - [`backup`] saves and restores a running cluster. Like the status, it reads the progress of
@@ -23,6 +23,7 @@ mod describe;
 pub(crate) mod forget;
 pub(crate) mod jobs;
 mod processors;
+pub(crate) mod recall;
 pub(crate) mod replication;
 pub(crate) mod resources;
 mod review;

@@ -356,6 +356,9 @@ fn row_outcome<'a>(
     operation: &'a BulkOperation,
     outcome: &'a Outcome,
 ) -> RowOutcome<Receipt<'a>> {
+    if outcome.queued {
+        return RowOutcome::Queued;
+    }
     if !outcome.applied {
         return RowOutcome::Absent;
     }

@@ -34,6 +34,7 @@ pub(crate) fn outcome(map: &MapView, key: &Key, written: v1::Written) -> Result<
         too_late: written.too_late,
         overwrote: written.overwrote,
         unordered: written.unordered,
+        queued: written.queued,
         uncounted: (!written.uncounted.is_empty()).then(|| written.uncounted.into()),
         ignored: (!written.ignored.is_empty()).then(|| written.ignored.into()),
         old_omitted: written.old_omitted,

@@ -173,7 +173,7 @@ impl<'a> Old<'a> {
     }
 }
 
-/// The result of a write that was applied.
+/// The result of a write that was applied or queued.
 #[derive(Serialize, JsonSchema)]
 pub struct Written<'a> {
     version: Option<RowVersion>,
@@ -183,6 +183,10 @@ pub struct Written<'a> {
     decisions: BTreeMap<&'a str, &'a str>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     unscored: Vec<Unscored<'a>>,
+    /// Present if the update is not applied yet, but queued until its row has been recalled from the archive.
+    /// `version` is then null.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    queued: bool,
     /// Present if the row came too late to get rolling features, now or at its first write.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     too_late: bool,
@@ -220,6 +224,7 @@ impl<'a> Written<'a> {
             scores,
             decisions,
             unscored,
+            queued: outcome.queued,
             too_late,
             overwrote,
             uncounted: outcome.uncounted(),
@@ -236,6 +241,7 @@ impl<'a> Written<'a> {
             scores: put.scores.iter().map(Score::from).collect(),
             decisions: put.decisions.iter().map(|(column, value)| (&**column, &**value)).collect(),
             unscored: put.unscored.iter().map(Unscored::from).collect(),
+            queued: put.queued,
             too_late: put.too_late,
             overwrote: put.overwrote,
             uncounted: &put.uncounted,

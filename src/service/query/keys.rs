@@ -1,10 +1,15 @@
 //! Finds the rows of keys that lack their affinity, the part of a key that decides its partition. Such a row
-//! may be in any partition, so one scan over all keys of the map serves all keys of a request.
+//! may be in any partition, so one scan over all keys of the map serves all keys of a request. The ids
+//! that memory lacks are then looked up in the map's archive.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use embergrid_base::row::{Found, KeySearch};
-use embergrid_core::partition::MapView;
+use embergrid_core::{archive::Selection, partition::MapView};
 use embergrid_types::{Error, Key, Result};
 
 use super::{Query, RowForm};
@@ -18,7 +23,8 @@ use crate::{
 const MAX_WAIT: Duration = Duration::from_secs(10);
 
 impl Service {
-    /// Scans the map, and offers every key to `lookup`, which holds the keys that are searched for.
+    /// Scans the map, and offers every key to `lookup`, which holds the keys that are searched for. Then
+    /// offers it the archived keys with the ids that it still lacks.
     ///
     /// # Errors
     /// `overloaded` if it has waited too long for other key scans.
@@ -28,7 +34,7 @@ impl Service {
         map: &Arc<MapView>,
         lookup: &mut KeySearch,
     ) -> Result<()> {
-        let _permit = self.key_scans.admit(MAX_WAIT).await?;
+        let permit = self.key_scans.admit(MAX_WAIT).await?;
 
         let query =
             Query { map: map.clone(), condition: String::new(), limit: u64::MAX, form: RowForm::Keys };
@@ -38,7 +44,42 @@ impl Service {
                 lookup.offer(rows::key(row.key)?)?;
             }
         }
+        drop(permit);
+
+        for ids in lookup.absent().chunks(KeySearch::MAX_ARCHIVED) {
+            for key in self.archived_keys(map, ids.to_vec()).await? {
+                lookup.offer(key)?;
+            }
+        }
         Ok(())
+    }
+
+    /// The complete keys of the archived events whose ids are those of these keys. Of an id with several
+    /// affinities it returns two, which show that it is ambiguous. The caller must have the grant `read`.
+    ///
+    /// # Errors
+    /// `overloaded` if it has waited too long for other key scans, and the errors of the archive.
+    pub async fn archived_keys(&self, map: &Arc<MapView>, ids: Vec<Key>) -> Result<Vec<Key>> {
+        if ids.len() > KeySearch::MAX_ARCHIVED {
+            return Err(Error::invalid("the request looks for more than 10,000 archived keys"));
+        }
+        if map.map.archive.is_none() {
+            return Ok(Vec::new());
+        }
+        let _permit = self.key_scans.admit(MAX_WAIT).await?;
+
+        let mut matches: BTreeMap<Key, BTreeSet<Key>> = BTreeMap::new();
+        let mut reader = self.grid.read_archive(map, Selection { since: None, keys: Some(ids) }).await?;
+        while let Some(rows) = reader.next().await? {
+            for row in rows {
+                let key = Key::from_packed(row.record.key())?;
+                let keys = matches.entry(Key::new(key.payload(), None)?).or_default();
+                if keys.len() < 2 || key.affinity().is_none() {
+                    keys.insert(key);
+                }
+            }
+        }
+        Ok(matches.into_values().flatten().collect())
     }
 }
 

@@ -191,6 +191,7 @@ fn written(put: &Put) -> Outcome {
         too_late: false,
         overwrote: false,
         unordered: false,
+        queued: false,
         uncounted: None,
         ignored: None,
         old_omitted: false,

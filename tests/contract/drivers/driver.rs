@@ -226,6 +226,7 @@ impl Request {
             "remove_all" => each(map.remove_all(keys).await?, Json::from),
             "update_all" => each(map.update_all(rows).await?, |updated| match updated {
                 Updated::Applied(_) => json!(true),
+                Updated::Queued => json!("queued"),
                 Updated::Absent => json!("not_found"),
                 Updated::Ambiguous => json!("conflict"),
             }),

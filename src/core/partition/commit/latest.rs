@@ -70,6 +70,7 @@ impl LogWriter<'_> {
         let mut refreshed = Vec::new();
         for change in changes.iter() {
             if let Some((map, _, Some(new))) = change.row()
+                && !matches!(change, Change::Recall { .. })
                 && let Some(parent) = self.view.maps.get(&map)
                 && let Some(refresh) = self.refresh_latest(parent, new)
             {

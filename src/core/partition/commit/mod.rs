@@ -14,6 +14,7 @@ pub(super) mod admission;
 pub(super) mod charges;
 pub(super) mod entities;
 pub(super) mod key_hash;
+mod label_queues;
 mod latest;
 pub(super) mod log_writer;
 pub(super) mod positions;

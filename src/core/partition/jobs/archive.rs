@@ -69,17 +69,20 @@ impl WritePath<'_> {
         Ok(())
     }
 
-    /// The changes that expire those of the rows that are as the archiver has read them.
+    /// The changes that expire those of the rows that are as the archiver has read them, and for which
+    /// nothing is queued (rule 120).
     fn expire_archived(&self, view: &MapView, mut rows: Vec<Record>) -> Changes {
         let map = view.map.id;
+        let mut requests = Changes::new();
         rows.retain(|row| {
             // A write that holds the lock of the key has computed its result from this row.
             let hash = self.log.state.store.hash(row.key());
             self.table.locks.is_free(MapKeyHash::of(map, hash))
                 && self.log.latest(map, hash, row.key()).as_ref() == Some(row)
+                && self.release_row(view, row.key(), &mut requests)
         });
 
         let raised = self.raise_horizons(map, &rows);
-        rows.into_iter().map(|old| Change::Expire { map, old }).chain(raised).collect()
+        rows.into_iter().map(|old| Change::Expire { map, old }).chain(raised).chain(requests).collect()
     }
 }

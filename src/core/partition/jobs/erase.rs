@@ -21,6 +21,7 @@ use crate::{
         messages::{job_batch::EraseStep, reply::WorkReply},
         replica::{
             entry::Change,
+            queued_labels::LabelQueue,
             window_states::{Fold, WindowChange, window_state_in},
         },
         view::MapView,
@@ -41,6 +42,10 @@ impl WritePath<'_> {
         self.unchanged(known)?;
         match step {
             EraseStep::Rows(keys) => self.erase_rows(known, eraser, &keys),
+            EraseStep::QueuedLabels(keys) => {
+                let removals = keys.iter().filter_map(|key| self.remove_label_queue(known.map.id, key));
+                Ok(BatchChanges::new(removals.collect()))
+            }
             EraseStep::LatestRows(entities) => {
                 let removals = entities.iter().filter_map(|entity| self.log.remove_latest(known, entity));
                 Ok(BatchChanges::new(removals.collect()))
@@ -60,13 +65,13 @@ impl WritePath<'_> {
         }
     }
 
-    /// Removes those of the rows that belong to an erased entity, and the rows of the latest map that show
-    /// them. The reply counts the rows that are locked, which the job sends again.
+    /// Removes those of the rows that belong to an erased entity, their queued labels, and the rows of the
+    /// latest map that show them. The reply counts the rows that are locked, which the job sends again.
     fn erase_rows(&self, view: &MapView, eraser: &Eraser, keys: &[Key]) -> Result<BatchChanges> {
         let map = view.map.id;
         let mut changes = SmallVec::new();
         let mut locked = 0;
-        let mut latest_removals = Vec::new();
+        let mut other_removals = Vec::new();
         for key in keys {
             let hash = self.log.state.store.hash(key.packed());
             let Some(old) = self.log.latest(map, hash, key.packed()) else { continue };
@@ -77,16 +82,22 @@ impl WritePath<'_> {
                 locked += 1;
             } else if view.is_erased(eraser, &old)? {
                 if let Some(removal) = self.log.remove_latest_showing(view, &old) {
-                    latest_removals.push(removal);
+                    other_removals.push(removal);
                 }
+                other_removals.extend(self.remove_label_queue(map, key));
                 changes.push(Change::Remove { map, old });
             }
         }
 
         // The other rows are gone, or no longer belong to an erased entity.
         let obsolete = keys.len() - locked - changes.len();
-        changes.extend(latest_removals);
+        changes.extend(other_removals);
         Ok(BatchChanges { reply: WorkReply::Amended { locked, obsolete }, ..BatchChanges::new(changes) })
+    }
+
+    /// The change that removes all that is queued under a key, if anything is.
+    fn remove_label_queue(&self, map: MapId, key: &Key) -> Option<Change> {
+        self.log.store_label_queue(map, key.packed(), &LabelQueue::default())
     }
 
     /// Drops those of the window states that belong to an erased entity, and blanks the erased values in the

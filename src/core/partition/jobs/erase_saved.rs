@@ -91,6 +91,11 @@ impl SavedRecordEraser {
         for record in records {
             if table == map.view.map.id {
                 kept.extend(self.erase_row(&map, record)?);
+            } else if table == table.queued_labels() {
+                let key = Key::from_packed(record.key())?;
+                if !map.erasers.iter().any(|eraser| eraser.owns_row(&key, None)) {
+                    kept.push(record);
+                }
             } else {
                 kept.extend(map.erase_window_state(table, record)?);
             }

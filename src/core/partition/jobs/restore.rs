@@ -2,7 +2,8 @@
 //! them (protocol rules 53 and 104).
 //!
 //! A backup has the rows of its maps, their window states (the summaries of each entity's recent events), and
-//! the records of three more hidden tables:
+//! the records of four more hidden tables:
+//! - A map's *queued labels* wait for rows of its archive. Like rows, they are placed by their keys.
 //! - The *watermarks of splits* say how far each partition has applied the records of a *split*, one ordered
 //!   input of a source connector, such as a Kafka partition.
 //! - A map's table [`MapId::delivery_watermarks`] has two kinds of records. The *delivery watermarks* say how
@@ -64,7 +65,7 @@ pub fn restored_partitions(
         // With another number of partitions, nothing tells where the watermark of a split belongs.
         saved_by.map_or(0..0, only)
     } else if table != table.delivery_watermarks() {
-        // Rows and window states are placed by their keys.
+        // Rows, queued labels and window states are placed by their keys.
         only(partition_of_packed(record.key(), count))
     } else if is_high_watermark(record) {
         // With another number of partitions, the expired rows could have belonged to any of them.

@@ -63,8 +63,9 @@ impl WritePath<'_> {
 
         let skips_archive = !matches!(&work, JobWork::Amend(kind, _) if kind.is_archived());
         let resolved = match work {
-            // An update job is the exception: each of its rows takes the whole path of a write.
+            // Updates and recalls are the exceptions: each of their rows takes the whole path of a write.
             JobWork::Update(job, keys) => return self.begin_update(reply_to, job, keys, effects),
+            JobWork::Recall(batch) => return self.recall(reply_to, &map, &batch, effects),
             JobWork::Barrier(barrier) => self.barrier(&map, barrier),
             JobWork::Amend(kind, amendments) => self.amend(&map, &*kind, &amendments),
             JobWork::OpenJournal(rebuild) => self.open_journal(&map, &rebuild),
@@ -73,6 +74,7 @@ impl WritePath<'_> {
             JobWork::Activate(horizon) => self.activate(&map, horizon),
             JobWork::Archive(step) => self.archive(&map, step),
             JobWork::Erase(eraser, step) => self.erase(&map, &eraser, step),
+            JobWork::EditQueues(edit, keys) => self.edit_queues(&map, edit, &keys),
             JobWork::RestoreRows(table, rows) => self.restore_rows(&map, table, rows),
             JobWork::RestoreWindowStates(id, states) => self.restore_window_states(&map, id, states),
             JobWork::Forget { ids, entities, idle_since } => forget(self, &ids, &entities, idle_since),

@@ -21,6 +21,7 @@ use super::{
     archive::ArchiveStep,
     barrier::Barrier,
     rebuild::{JournalPosition, Rebuild, RebuiltState, SeedHorizon},
+    recall::{QueueEdit, RecalledKey},
 };
 use crate::{
     partition::{request::ReplyTo, view::MapView},
@@ -72,6 +73,10 @@ pub enum JobWork {
     Archive(ArchiveStep),
     /// A step of an erasure. It is taken at the memory limit too.
     Erase(Arc<Eraser>, EraseStep),
+    /// Brings archived rows back, and applies the labels that are queued for them.
+    Recall(Arc<[RecalledKey]>),
+    /// Changes what is queued under some keys, for a user.
+    EditQueues(QueueEdit, Vec<Key>),
     /// Restores records of a backup into a table: rows, or the watermarks of deliveries or sources. They keep
     /// their versions. Those that are there already are skipped.
     RestoreRows(MapId, Vec<Record>),
@@ -92,8 +97,10 @@ pub enum JobWork {
 /// One step of an erasure, the job that removes all data of some entities.
 #[derive(Clone, Debug)]
 pub enum EraseStep {
-    /// Removes rows.
+    /// Removes rows, with their queued labels.
     Rows(Vec<Key>),
+    /// Removes the labels that are queued under these keys.
+    QueuedLabels(Vec<Key>),
     /// Removes the latest rows of entities, the copies of their newest events. The entities are given by the
     /// keys of their window states.
     LatestRows(Vec<Key>),

@@ -19,5 +19,6 @@ pub(super) mod invocation;
 pub(super) mod job_batch;
 pub(super) mod proposal;
 pub(super) mod rebuild;
+pub(super) mod recall;
 pub(super) mod reply;
 pub(super) mod source_batch;

@@ -37,6 +37,8 @@ pub enum WorkReply {
         /// The number of rows that are gone, or have changed so that the amendment does not apply.
         obsolete: usize,
     },
+    /// The reply to work on queued labels.
+    Settled(Box<super::recall::SettledLabels>),
     /// The number of window states, the summaries of entities' events, that were dropped.
     Forgotten(usize),
     /// The reply to a swap of rebuilt window states. For each state, it has the journalled events that the

@@ -167,7 +167,7 @@ pub enum RecordOp {
     /// Writes a row that the map may have had before. Its kind says what happens if the map lacks the row
     /// (protocol rule 97).
     Replace(Box<Replacement>),
-    /// Sets columns. It is rejected if there is no row.
+    /// Sets columns. If there is no row, it is rejected, or queued in a map with an archive.
     Update(Box<Patch>),
     /// The row was deleted upstream. Only a state map removes it: see
     /// [`DeleteEffect`](embergrid_catalog::DeleteEffect).
@@ -302,6 +302,8 @@ pub struct RecordCounts {
     pub replacements: u32,
     /// The removals and those updates that found no row.
     pub unmatched: u32,
+    /// The records whose labels were queued, because their rows were not in memory.
+    pub queued: u32,
     /// The upserts that were skipped, because their rows may have expired or been erased.
     pub skipped: u32,
     /// The column of a label that a snapshot has left true without a time.

@@ -110,6 +110,14 @@ pub enum Change {
         /// The row after.
         new: Record,
     },
+    /// A row comes back from the map's archive (rule 120). It is no new event: no window counts it, and
+    /// neither subscribers nor the archive get it again.
+    Recall {
+        /// The map.
+        map: MapId,
+        /// The row. Its key had none.
+        new: Record,
+    },
     /// A row is removed.
     Remove {
         /// The map.
@@ -174,6 +182,7 @@ impl Change {
             Change::Scored { map, old, new } | Change::Metadata { map, old, new } => {
                 Some((*map, Some(old), Some(new)))
             }
+            Change::Recall { map, new } => Some((*map, None, Some(new))),
             Change::Remove { map, old } | Change::Expire { map, old } | Change::Evict { map, old } => {
                 Some((*map, Some(old), None))
             }

@@ -16,6 +16,7 @@ pub(super) mod log;
 pub(super) mod packed;
 pub(super) mod persistence;
 pub(super) mod positions;
+pub(super) mod queued_labels;
 pub(super) mod sessions;
 pub(super) mod snapshot;
 pub(super) mod state;

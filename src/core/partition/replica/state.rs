@@ -299,7 +299,8 @@ impl ReplicaState {
             match change {
                 Change::Put { map, new, .. }
                 | Change::Scored { map, new, .. }
-                | Change::Metadata { map, new, .. } => {
+                | Change::Metadata { map, new, .. }
+                | Change::Recall { map, new } => {
                     self.cuts.before_change(&self.store, *map, new.key(), Some(new.row_version()));
                     let hash = self.store.hash(new.key());
                     self.store.put_ref(*map, hash, new.into(), |_| ());

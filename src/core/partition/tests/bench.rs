@@ -448,6 +448,7 @@ fn change_line(change: &Change) -> String {
         Change::Put { .. } => "put",
         Change::Scored { .. } => "scored",
         Change::Metadata { .. } => "ttl",
+        Change::Recall { .. } => "recall",
         Change::Remove { .. } => "remove",
         Change::Expire { .. } => "expire",
         Change::Evict { .. } => "evict",

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use embergrid_base::{
     mutant::Mutant,
-    row::{Patch, RowRef},
+    row::{Patch, RowRef, Schema},
 };
 use embergrid_catalog::Invocation;
 use embergrid_definitions::expr::Update;
@@ -191,6 +191,12 @@ fn not_applied(current: Option<&Record>, want_old: bool) -> Outcome {
 
 /// The row that an update computes from the current one.
 pub(super) fn updated(update: &Update, map: &MapView, key: &Key, old: &Record) -> Result<Bytes> {
+    let row = RowRef::trusted(check_update_schema(update, map)?, old.value())?;
+    Ok(update.apply(row, key.payload())?.into())
+}
+
+/// The schema of a map, if an update was compiled for it.
+pub(super) fn check_update_schema<'m>(update: &Update, map: &'m MapView) -> Result<&'m Schema> {
     let Some(schema) = map.map.schema() else {
         let message = format!("the map `{}` is plain: its values have no columns", map.map.name);
         return Err(Error::invalid(message));
@@ -201,9 +207,7 @@ pub(super) fn updated(update: &Update, map: &MapView, key: &Key, old: &Record) -
         let message = format!("the map `{}` has changed its schema meanwhile", map.map.name);
         return Err(Error::unavailable(message).hint("retry"));
     }
-
-    let row = RowRef::trusted(schema, old.value())?;
-    Ok(update.apply(row, key.payload())?.into())
+    Ok(schema)
 }
 
 /// The row that a patch makes of the current one.

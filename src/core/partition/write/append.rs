@@ -90,6 +90,7 @@ impl WritePath<'_> {
             Issuer::Client => self.complete_request(op, completion, effects),
             Issuer::Source(index) => self.complete_record(index, op, completion, effects),
             Issuer::Job(job) => self.complete_update(job, op, completion, effects),
+            Issuer::Recall => self.complete_label(op, completion, effects),
         }
 
         // Appending a row that lacks a score has queued it for scoring in the background. That score belongs

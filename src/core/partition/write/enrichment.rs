@@ -23,7 +23,6 @@ use super::{
     context::section_names,
     events::report_window_error,
     operation::{Operation, Write},
-    policy::Issuer,
     reads::{OpenRead, OpenReads, Reads, announce},
     refresh::Refresh,
 };
@@ -172,14 +171,13 @@ impl<'a, 'b> Enrichment<'a, 'b> {
         let is_history = op.policy.defers_context;
         let is_pending = old.is_some_and(|old| self.enricher.status(old) == Some(ContextStatus::Pending));
         let is_put = matches!(op.request.op, Op::Put { .. });
-        let is_source = matches!(op.issuer, Issuer::Source(..));
         Ok(Rewrite {
             new,
             old,
             is_put,
             is_history,
             is_pending,
-            is_source,
+            is_source: op.policy.is_from_source,
             dating: op.policy.dating,
             time,
             now,

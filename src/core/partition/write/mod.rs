@@ -201,6 +201,7 @@ pub(super) mod operation;
 mod owned_labels;
 pub(super) mod policy;
 mod predecessors;
+mod queueing;
 mod reads;
 mod record;
 mod refresh;

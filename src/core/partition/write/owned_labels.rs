@@ -6,7 +6,7 @@
 //!
 //! Numbered rules are those of `src/docs/internals/protocol.md`.
 
-use embergrid_base::row::{Kind, RowRef, Scalar};
+use embergrid_base::row::{Kind, Patch, RowRef, Scalar, Schema};
 use embergrid_types::{Error, Result};
 
 use super::{
@@ -14,6 +14,7 @@ use super::{
     operation::{Operation, Write},
     policy::Issuer,
 };
+use crate::partition::view::{MapView, sources::OwnedLabel};
 
 impl WritePath<'_> {
     /// Rejects a write that changes a label which belongs to a source, unless it comes from that source.
@@ -25,6 +26,32 @@ impl WritePath<'_> {
         let Some(old) = &write.old else { return Ok(()) };
         let Some(schema) = write.map.map.schema() else { return Ok(()) };
 
+        let old = RowRef::trusted(schema, old.value())?;
+        let new = RowRef::trusted(schema, &write.value)?;
+        self.check_owners(op, owned, schema, |column| changes_label(old, new, column))
+    }
+
+    /// The same check for a patch that is to be queued. Its row is not known, so it must not set such a
+    /// label at all.
+    pub(super) fn check_owned_labels_of_patch(
+        &self,
+        op: &Operation,
+        view: &MapView,
+        patch: &Patch,
+    ) -> Result<()> {
+        let Some(owned) = self.view.owned_labels.get(&op.request.map) else { return Ok(()) };
+        let schema = view.map.schema_to_update()?;
+        self.check_owners(op, owned, schema, |column| patch.assigns(schema, column))
+    }
+
+    /// Rejects an operation if it `changes` the column of one of the `owned` labels that is not its own.
+    fn check_owners(
+        &self,
+        op: &Operation,
+        owned: &[OwnedLabel],
+        schema: &Schema,
+        changes: impl Fn(usize) -> bool,
+    ) -> Result<()> {
         // A dry run stores nothing, and an administrator may correct anything.
         if !op.policy.stores || op.policy.corrects {
             return Ok(());
@@ -36,11 +63,11 @@ impl WritePath<'_> {
                 &rules.labels
             }
             Issuer::Client | Issuer::Job(_) => &[],
+            // The label was checked when it was queued.
+            Issuer::Recall => return Ok(()),
         };
-        let old = RowRef::trusted(schema, old.value())?;
-        let new = RowRef::trusted(schema, &write.value)?;
         let mut foreign = owned.iter().filter(|label| !own_labels.contains(&label.column));
-        let Some(label) = foreign.find(|label| changes_label(old, new, label.column)) else { return Ok(()) };
+        let Some(label) = foreign.find(|label| changes(label.column)) else { return Ok(()) };
 
         let name = &schema.columns()[label.column].name;
         let message =

@@ -19,7 +19,7 @@ use embergrid_types::{Key, MapId, cold_sort_by_key};
 
 use super::{
     Stage, WritePath,
-    issuers::{source::Ingestion, update::Updates},
+    issuers::{recall::Recalls, source::Ingestion, update::Updates},
     key_locks::KeyLocks,
     operation::{Operation, Write},
     policy::Issuer,
@@ -49,6 +49,8 @@ pub(crate) struct OperationTable {
     pub(crate) ingestion: Ingestion,
     /// The batches of update jobs.
     pub(crate) updates: Updates,
+    /// The results of queued labels that no reply has told yet.
+    pub(crate) recalls: Recalls,
     /// The last id that was given to an operation.
     last_id: u64,
 }

@@ -28,6 +28,8 @@ pub(crate) enum Issuer {
     Source(u32),
     /// A row of this update job.
     Job(JobId),
+    /// The next queued label of its key, which a recall job applies (rule 120).
+    Recall,
 }
 
 /// The treatment of one operation, resolved at its admission.
@@ -56,6 +58,8 @@ pub(super) struct Policy {
     pub(super) has_score_deadline: bool,
     /// The operation is a source's record, and is appended in the order of its batch (rule 71).
     pub(super) is_batched: bool,
+    /// The operation is a source's record, or a label that one has queued.
+    pub(super) is_from_source: bool,
     /// The way to date a change of a label (a column that becomes known later) if the write states no time
     /// for it.
     pub(super) dating: Dating,
@@ -67,7 +71,7 @@ impl Policy {
     #[inline]
     pub(super) fn of(op: &Op, issuer: Issuer, view: &View) -> Self {
         let job_mode = match issuer {
-            Issuer::Client | Issuer::Source(..) => None,
+            Issuer::Client | Issuer::Source(..) | Issuer::Recall => None,
             Issuer::Job(job) => Some(view.update_plan(job).map_or(UpdateMode::Plain, |plan| plan.mode)),
         };
 
@@ -86,6 +90,7 @@ impl Policy {
             needs_all_scores: false,
             has_score_deadline: issuer == Issuer::Client,
             is_batched: matches!(issuer, Issuer::Source(..)),
+            is_from_source: matches!(issuer, Issuer::Source(..)),
             dating: Dating::Default,
         };
 

@@ -15,6 +15,8 @@
 //! | an upsert | its labels are taken | it becomes an event, if it is new enough |
 //! | a delete | it changes labels, or nothing | skipped |
 //!
+//! In a map with an archive, the labels of a record that would be skipped are [queued](super::queueing).
+//!
 //! Refreshes and upserts come from a snapshot of the table, as in a *resync*, which reads the whole table
 //! again. They must not bring back an event that has expired or was erased. So an upsert is new enough only
 //! if it is newer than every expired row and, in a snapshot, than the last erasure.
@@ -35,7 +37,7 @@ use std::{
 use bytes::Bytes;
 use embergrid_base::{
     mutant::Mutant,
-    row::{Editor, RowRef, Scalar, label::BoolLabel},
+    row::{Builder, Editor, Patch, RowRef, Scalar, label::BoolLabel},
 };
 use embergrid_types::{Error, Result};
 
@@ -123,7 +125,7 @@ impl WritePath<'_> {
         check_schema(view, row)?;
 
         if let RecordOp::Replace(replacement) = &record.op {
-            if !self.inserts(replacement, view) || may_be_erased(record, row, view) {
+            if !self.creates_row(record, replacement, view) {
                 return Ok(complete(op, None));
             }
             check_complete(replacement, view)?;
@@ -133,8 +135,17 @@ impl WritePath<'_> {
         self.write_row(op, view, None, row, Lifetime::of_put(None, source_tag, view))
     }
 
-    /// Whether a replacement creates its row if the map lacks it.
-    fn inserts(&self, replacement: &Replacement, view: &MapView) -> bool {
+    /// Whether the replacement in a record creates its row if the map lacks it.
+    pub(super) fn creates_row(
+        &self,
+        record: &SourceRecord,
+        replacement: &Replacement,
+        view: &MapView,
+    ) -> bool {
+        if may_be_erased(record, &replacement.row, view) {
+            return false;
+        }
+
         match replacement.kind {
             // An updated event that is not there may have expired or been erased, and must not count again.
             ReplacementKind::Update => !view.map.is_event_map() || Mutant::UpdateInsertsEvent.is_on(),
@@ -229,7 +240,11 @@ fn position(record: &SourceRecord, rules: &SourceRules, view: &MapView) -> Optio
 ///
 /// The row of a snapshot leaves none. A transaction that was open when the snapshot began has earlier
 /// positions, and still follows it.
-fn position_to_store(record: &SourceRecord, rules: &SourceRules, view: &MapView) -> Option<SourceTag> {
+pub(super) fn position_to_store(
+    record: &SourceRecord,
+    rules: &SourceRules,
+    view: &MapView,
+) -> Option<SourceTag> {
     match record.op.replacement_kind() {
         Some(ReplacementKind::Upsert) => None,
         _ => position(record, rules, view),
@@ -333,6 +348,40 @@ fn merged<'a>(
         }
     }
     Ok(Cow::Owned(editor.finish()?.into()))
+}
+
+/// The patch that sets those of the source's labels which a replacement states, with their times. `None` if
+/// it states none.
+pub(super) fn upstream_labels(
+    record: &SourceRecord,
+    rules: &SourceRules,
+    view: &MapView,
+) -> Result<Option<Patch>> {
+    let RecordOp::Replace(replacement) = &record.op else { return Ok(None) };
+    check_schema(view, &replacement.row)?;
+    let schema = view.map.schema_to_update()?;
+    let row = RowRef::trusted(schema, &replacement.row)?;
+    let unstated: Vec<usize> =
+        columns(row, &replacement.unchanged).chain(absent_columns(record, row)).collect();
+
+    let mut assigned = Vec::new();
+    for &column in rules.labels.iter().filter(|column| !unstated.contains(column)) {
+        assigned.push(column);
+        // A time that the row lacks must not replace the stored one.
+        if let Some(label) = BoolLabel::of(schema, &schema.columns()[column].name) {
+            assigned.extend([label.time, label.changes].into_iter().filter(|time| !row.is_null(*time)));
+        }
+    }
+    if assigned.is_empty() {
+        return Ok(None);
+    }
+
+    // The other values are left out, because an erasure could not find them in the queue.
+    let mut values = Builder::new(schema);
+    for &column in &assigned {
+        values.set(column, row.value(column))?;
+    }
+    Patch::new(schema, assigned.into_iter(), values.finish_partial()?).map(Some)
 }
 
 /// Whether a column is a label without a time, which is one of another type than `bool`. The `bool` ones that

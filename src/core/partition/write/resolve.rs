@@ -111,8 +111,16 @@ impl WritePath<'_> {
             log.state.store.touch(map, op.hash);
         }
 
-        if let Issuer::Source(index) = op.issuer {
-            return self.take_record(op, index, view, current);
+        if view.map.archive.is_some()
+            && let Some(queued) = self.queue_if_archived(op, view, current.is_some())?
+        {
+            return Ok(Break(queued));
+        }
+
+        match op.issuer {
+            Issuer::Source(index) => return self.take_record(op, index, view, current),
+            Issuer::Recall => return self.take_label(op, view, current),
+            Issuer::Client | Issuer::Job(_) => {}
         }
 
         let completion = match choose_action(op, current.as_ref(), view) {

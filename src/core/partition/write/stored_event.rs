@@ -152,7 +152,7 @@ pub(super) fn keep_fixed_columns(
         }
         corrected.extend(fixed);
         corrected.extend(counted_labels.iter().map(|(column, _)| *column));
-    } else if matches!(op.issuer, Issuer::Source(_)) {
+    } else if op.policy.is_from_source {
         // A source is not rejected: the upstream database has changed its row whatever the grid answers, and
         // the labels in that change must still arrive.
         fixed.extend(counted_labels.iter().map(|(column, _)| *column));

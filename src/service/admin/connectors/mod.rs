@@ -103,6 +103,8 @@ pub struct TaskReport {
     pub filtered: u64,
     /// Removals that matched no row.
     pub unmatched: u64,
+    /// Records whose labels were queued for archived rows.
+    pub queued: u64,
     /// Deletes and truncations that were not applied.
     pub ignored: u64,
     /// Records that differed from their stored event in a fixed column.

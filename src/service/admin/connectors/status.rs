@@ -196,6 +196,7 @@ fn merge(status: &mut ConnectorStatus, name: &str, reports: &[(&str, &TaskReport
         status.repeats += report.repeats;
         status.filtered += report.filtered;
         status.unmatched += report.unmatched;
+        status.queued += report.queued;
         status.ignored += report.ignored;
         status.differing += report.differing;
         status.overruns += report.overruns;

@@ -319,6 +319,7 @@ fn task(task: JobTask, may_read: bool) -> Job {
         JobTask::Erase(_) => of(JobKind::Erasure),
         JobTask::Compact => of(JobKind::Compaction),
         JobTask::Verify { .. } => of(JobKind::Verification),
+        JobTask::Recall { .. } => of(JobKind::Recall),
         JobTask::Backfill { features, recompute } => Job { features, recompute, ..of(JobKind::Backfill) },
         JobTask::Backtest { binding, .. } => Job { binding, ..of(JobKind::Backtest) },
         JobTask::Update { update, mode } => {

@@ -196,6 +196,7 @@ impl Service {
         self.check_connectors(caller, &set, &before, &after, dry_run, &mut report).boxed().await?;
         self.check_providers(&after, &mut report).boxed().await;
         self.warn_of_slow_models(&after, &mut report);
+        self.warn_of_waiting_labels(&before, &after, &mut report).boxed().await?;
         set.expected = Some(set.resource_versions(&before)?);
         self.prepare_jobs(caller, &mut set, &before, &after).await?;
         stored_rows::warn_of_readers(caller, &set, &before, &after, &mut report)?;

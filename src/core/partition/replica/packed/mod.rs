@@ -66,8 +66,11 @@ mod kind {
     pub(super) const EVENTS: u8 = 8;
     pub(super) const EVICT: u8 = 9;
 
+    /// A row that comes back from the archive: that row.
+    pub(super) const RECALL: u8 = 10;
+
     /// Any other change, as a section.
-    pub(super) const OTHER: u8 = 10;
+    pub(super) const OTHER: u8 = 11;
 }
 
 /// The bits of the flags byte. For most answers, they are all that has to be stored.

@@ -194,6 +194,7 @@ impl<'a> EntryRef<'a> {
             kind::PUT => Change::Put { map, new: row, old: Some(self.row()?) },
             kind::SCORED => Change::Scored { map, new: row, old: self.row()? },
             kind::TTL => Change::Metadata { map, new: row, old: self.row()? },
+            kind::RECALL => Change::Recall { map, new: row },
             kind::REMOVE => Change::Remove { map, old: row },
             kind::EXPIRE => Change::Expire { map, old: row },
             kind::EVICT => Change::Evict { map, old: row },

@@ -48,6 +48,7 @@ fn answered() -> impl Strategy<Value = Answered> {
                 overwrote,
                 too_late: detail == 0,
                 unordered: detail == 13,
+                queued: detail == 12,
                 old_omitted: detail == 1,
                 uncounted: (detail == 2).then(|| Arc::new(vec!["tip".to_owned()])),
                 ignored: (detail == 7).then(|| Arc::new(vec!["loss".to_owned()])),

@@ -91,6 +91,7 @@ impl<'a> Packer<'a> {
             Change::Put { map, old, new } => (kind::PUT, map, Some(new), old.as_ref()),
             Change::Scored { map, old, new } => (kind::SCORED, map, Some(new), Some(old)),
             Change::Metadata { map, old, new } => (kind::TTL, map, Some(new), Some(old)),
+            Change::Recall { map, new } => (kind::RECALL, map, Some(new), None),
             Change::Remove { map, old } => (kind::REMOVE, map, None, Some(old)),
             Change::Expire { map, old } => (kind::EXPIRE, map, None, Some(old)),
             Change::Evict { map, old } => (kind::EVICT, map, None, Some(old)),
@@ -237,6 +238,7 @@ fn flags_of(outcome: &Outcome, entry: &Entry) -> u8 {
         too_late,
         overwrote,
         unordered,
+        queued,
         uncounted,
         ignored,
         old_omitted,
@@ -253,6 +255,7 @@ fn flags_of(outcome: &Outcome, entry: &Entry) -> u8 {
 
     let has_rare_field = *too_late
         || *unordered
+        || *queued
         || *old_omitted
         || uncounted.is_some()
         || ignored.is_some()

@@ -117,7 +117,7 @@ impl Payments {
         self
     }
 
-    fn run_stages(self, stages: usize) -> Self {
+    pub(super) fn run_stages(self, stages: usize) -> Self {
         (0..stages).fold(self, |map, _| {
             let job = map.last_job();
             let view = Arc::new(View::compile(map.catalog()).unwrap());

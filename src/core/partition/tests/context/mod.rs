@@ -18,6 +18,7 @@ mod ranks;
 mod read_by;
 mod reads;
 mod reasons;
+mod recall;
 mod recompile;
 mod reversals;
 mod stored_events;

@@ -58,6 +58,16 @@ impl RecordCounts {
         }
     }
 
+    /// Counts a record whose labels are queued until its row is back from the archive.
+    pub(super) fn note_queued(&mut self, record: &SourceRecord) {
+        // Most records that the source's `where` has dropped never were events.
+        if record.is_filtered {
+            self.markers += 1;
+        } else {
+            self.queued += 1;
+        }
+    }
+
     /// Counts a record that has found its row.
     fn note_match(&mut self, record: &SourceRecord, rules: &SourceRules, stored: &Record, map: &MapView) {
         if is_redelivered(record, rules, stored, map) {

@@ -222,9 +222,10 @@ impl WritePath<'_> {
             run.too_late = true;
         }
 
+        let is_queued = answer.as_ref().is_ok_and(|outcome| outcome.queued);
         let rejection = match answer {
             // An update without a row is rejected, so that it is kept as a dead letter instead of being lost.
-            Ok(outcome) if !outcome.applied && matches!(record.op, RecordOp::Update(_)) => {
+            Ok(outcome) if !outcome.applied && !is_queued && matches!(record.op, RecordOp::Update(_)) => {
                 Some(Error::not_found("there is no row to update").hint(
                     "the record may have come before its row: `embergrid connector retry` sends it again",
                 ))
@@ -238,7 +239,9 @@ impl WritePath<'_> {
             return self.stop_batch(op, index, successor, error, effects);
         }
 
-        if let Some(map) = self.view.maps.get(&run.map) {
+        if is_queued {
+            run.counts.note_queued(record);
+        } else if let Some(map) = self.view.maps.get(&run.map) {
             run.counts.note(record, &run.rules, &changes, map, &self.log);
         }
         if is_late {

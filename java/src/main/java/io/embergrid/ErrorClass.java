@@ -24,6 +24,8 @@ public enum ErrorClass {
     INTERNAL,
     /** The request was made for an older schema of its map, and had no effect. */
     OUTDATED,
+    /** The SQL update of an archived event was accepted, and is applied when its row has been recalled. */
+    QUEUED,
     /** A wait was ended by an interrupt, or by closing its subscription or its client. */
     CANCELLED;
 

@@ -99,6 +99,11 @@ public final class Put {
         return answer.path("overwrote").asBoolean();
     }
 
+    /** {@return whether the update is not applied yet, but queued until its row has been recalled from the map's archive} */
+    public boolean queued() {
+        return answer.path("queued").asBoolean();
+    }
+
     /** {@return whether a read from another entity or map failed, so that its context columns are null} */
     public boolean missed() {
         return answer.path("missed").asBoolean();

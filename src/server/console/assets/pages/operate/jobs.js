@@ -38,6 +38,7 @@ const WORK = {
   score: ({ binding }) => `score with the binding ${binding}`,
   backtest: ({ binding }) => `backtest of ${binding}`,
   compaction: () => "free the memory of dropped columns",
+  recall: () => "apply queued labels to archived rows",
   backfill: ({ recompute }) => (recompute ? "recompute the rolling features" : "backfill"),
   update: ({ update, processor }) => (processor ? `run ${processor}` : html`update <code>${update}</code>`),
   rebuild: ({ rebuilds }) => `rebuild the rolling features per ${rebuilds.join(", ")}`,
