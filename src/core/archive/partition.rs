@@ -85,9 +85,14 @@ pub(super) enum Item {
 }
 
 impl Item {
-    pub(super) fn key(&self) -> &[u8] {
+    /// The row that was created, or the row before the change.
+    pub(super) fn row(&self) -> &Record {
         let (Item::Event(row) | Item::Change { old: row, .. }) = self;
-        row.key()
+        row
+    }
+
+    pub(super) fn key(&self) -> &[u8] {
+        self.row().key()
     }
 
     pub(super) fn size(&self) -> usize {

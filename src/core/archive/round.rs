@@ -4,7 +4,8 @@
 //! an event that the archive has already. A client may send one again after its row has left memory, where it
 //! then looks new. And all rows in memory look new when their watermark starts over, as after a restore. The
 //! archive keeps the original, with the features and scores that it was served. It takes from the repeat only
-//! what a put over the stored event would have changed: its labels.
+//! what a put over the stored event would have changed: its labels. While the repeat stays in memory, each of
+//! its changes is applied to the original too.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -19,7 +20,7 @@ use super::{
     partition::Item,
 };
 use crate::{
-    partition::MapView,
+    partition::{MapView, RESTORED},
     store::{Parts, Record},
 };
 
@@ -104,11 +105,11 @@ pub(super) async fn additions(
         items.sort_by(|one, other| one.key().cmp(other.key()));
 
         for of_key in items.chunk_by(|one, other| one.key() == other.key()) {
-            let original = match of_key[0] {
-                Item::Event(row) if !originals.is_empty() => {
-                    originals.get(&(builder.columns.day(row)?, row.key().to_vec()))
-                }
-                _ => None,
+            let first = of_key[0].row();
+            let original = if originals.is_empty() {
+                None
+            } else {
+                originals.get(&(builder.columns.day(first)?, first.key().to_vec()))
             };
 
             let repeat = builder.add_key(of_key, original, Image::first_sequence(next.number))?;
@@ -130,7 +131,7 @@ pub(super) async fn additions(
     Ok(additions)
 }
 
-/// Looks up the new events that may be repeats. Returns the archived ones, by their days and packed keys.
+/// Looks up the new and the changed rows that may be repeats. Returns the archived ones, by their days and packed keys.
 ///
 /// An event is no repeat if it is newer than all that have expired in its partition, because its original
 /// would still be in memory. So events that arrive in order cost no lookup.
@@ -148,7 +149,12 @@ async fn find_originals(
         let latest_repeat = page.position.expired.event.max(restarted_at);
 
         for item in &page.items {
-            let Item::Event(row) = item else { continue };
+            // Most changes of old rows are the labels of recalled ones, which are the originals.
+            let row = item.row();
+            if matches!(item, Item::Change { .. }) && row.row_version() == RESTORED {
+                continue;
+            }
+
             let time = columns.event_time(row)?;
             if Some(time) <= latest_repeat {
                 keys.push(Key::from_packed(row.key())?);
@@ -181,7 +187,7 @@ struct Builder<'a> {
 }
 
 impl Builder<'_> {
-    /// Adds the images for the items of one key. `original` is the archived event that the first item repeats.
+    /// Adds the images for the items of one key. `original` is its archived event, if that was looked up.
     /// Returns the key's row in memory after the items, if that is a repeat.
     fn add_key(
         &mut self,
@@ -190,7 +196,10 @@ impl Builder<'_> {
         mut sequence: u64,
     ) -> Result<Option<Record>> {
         let mut archived = original.cloned();
-        let mut repeat = None;
+        let mut repeat = match (items[0], original) {
+            (Item::Change { old, .. }, Some(original)) if self.is_repeat(old, original)? => Some(old.clone()),
+            _ => None,
+        };
 
         for item in items {
             let (before, after) = match (item, archived.take()) {
@@ -218,6 +227,16 @@ impl Builder<'_> {
             archived = after;
         }
         Ok(repeat)
+    }
+
+    /// Whether a row in memory is a repeat that an earlier round has met, and not the archived event itself.
+    /// That has the same version, or else the same values, as after a restore.
+    fn is_repeat(&self, row: &Record, original: &Record) -> Result<bool> {
+        if row.row_version() == original.row_version() {
+            return Ok(false);
+        }
+        let stored = self.columns.row(original)?;
+        Ok(differing_columns(stored, self.columns.row(row)?).any(|column| !stored.lacks(column)))
     }
 
     /// Adds the images that take a row of the archive from one state to the next.
