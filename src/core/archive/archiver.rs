@@ -277,7 +277,7 @@ impl Archiver {
         // A partition that is down does not hold up the others.
         let (pages, failure) = self.pull(step, &next).await?;
         round::raise_watermarks(&mut next, &pages);
-        let additions = round::additions(&self.store, &step.view, &next, &pages).await?;
+        let additions = round::additions(&self.store, &step.view, &next, &pages, step.now).await?;
 
         // From here to the end of the commit, a failure may leave files behind.
         let sweep_due_us = std::mem::take(&mut self.sweep_due_us);

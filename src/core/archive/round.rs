@@ -12,8 +12,11 @@ use std::{
     sync::Arc,
 };
 
-use embergrid_base::row::{Editor, LABELS_ADMITTED, RowRef};
-use embergrid_types::{Generation, Key, PartitionId, Result, RowVersion};
+use embergrid_base::row::{
+    Editor, LABELS_ADMITTED, RowRef, Scalar,
+    label::{BoolLabel, MAX_CHANGES},
+};
+use embergrid_types::{Generation, Key, PartitionId, Result, RowVersion, Timestamp};
 
 use super::{
     ArchiveReader, Day, Image, Manifest, Page, Selection, Store, Table, Watermark, image::TimeColumns,
@@ -95,9 +98,10 @@ pub(super) async fn additions(
     view: &Arc<MapView>,
     next: &Manifest,
     pages: &Pages,
+    now: Timestamp,
 ) -> Result<Additions> {
     let originals = find_originals(store, view, next, pages).await?;
-    let mut builder = Builder { view, columns: TimeColumns::of(view)?, additions: Additions::default() };
+    let mut builder = Builder { view, columns: TimeColumns::of(view)?, now, additions: Additions::default() };
 
     for (partition, page) in pages {
         // The sort is stable, so the items of each key stay in the order of the log.
@@ -183,6 +187,7 @@ async fn find_originals(
 struct Builder<'a> {
     view: &'a MapView,
     columns: TimeColumns<'a>,
+    now: Timestamp,
     additions: Additions,
 }
 
@@ -289,31 +294,66 @@ impl Builder<'_> {
                 _ => {}
             }
         }
-        with_columns(original, written, taken)
+
+        let mut editor = Editor::new(written.schema(), original.value())?;
+        editor.copy(written, taken)?;
+        Ok(Record::new(&Parts { value: &editor.finish()?, ..original.parts() }))
     }
 
     /// An archived event with the change that its repeat has had. A score that it was served stays.
     fn with_change(&self, original: &Record, old: &Record, new: &Record) -> Result<Record> {
         let stored = self.columns.row(original)?;
+        let old = self.columns.row(old)?;
         let new = self.columns.row(new)?;
         let is_served =
             |column: &usize| stored.schema().columns()[*column].is_score && !stored.is_null(*column);
-        let changed = differing_columns(self.columns.row(old)?, new).filter(|column| !is_served(column));
-        with_columns(original, new, changed)
+        let mut changed: Vec<usize> =
+            differing_columns(old, new).filter(|column| !is_served(column)).collect();
+
+        // The repeat does not know the times at which a `bool` label of the original has changed, so its own
+        // must not replace those.
+        let mut editor = Editor::new(new.schema(), original.value())?;
+        let admitted = new.schema().column(LABELS_ADMITTED);
+        let labels = self.view.enricher.iter().flat_map(|enricher| enricher.labels.iter());
+        for label in labels.filter_map(|label| label.dated) {
+            if label.stored(stored)? == label.stored(old)? {
+                continue;
+            }
+            changed.retain(|column| !label.columns().contains(column) && Some(*column) != admitted);
+            if old.differs(&new, label.value) {
+                self.change_label(&mut editor, label, stored, new)?;
+            }
+        }
+
+        editor.copy(new, changed)?;
+        Ok(Record::new(&Parts { value: &editor.finish()?, ..original.parts() }))
+    }
+
+    /// Gives a label of the `stored` row the value that it has in `new`, and adds the time if that changes it.
+    fn change_label(
+        &self,
+        editor: &mut Editor<'_>,
+        label: BoolLabel,
+        stored: RowRef<'_>,
+        new: RowRef<'_>,
+    ) -> Result<()> {
+        let mut changes = label.stored(stored)?;
+        if changes.is_true() != label.is_true(new) {
+            // A write to the original would have been rejected.
+            if changes.0.len() == MAX_CHANGES {
+                return Ok(());
+            }
+
+            // A repeat whose label has never been true has no time for its reversal.
+            let time = new.i64(label.time).map_or(self.now, Timestamp);
+            changes.0.push(changes.last().map_or(time, |last| time.max(Timestamp(last.0 + 1))));
+            editor.set(label.time, changes.last().map_or(Scalar::Null, Scalar::Timestamp))?;
+            editor.set(label.changes, changes.text().as_deref().map_or(Scalar::Null, Scalar::Str))?;
+        }
+        editor.copy(new, [label.value])
     }
 }
 
 fn differing_columns(one: RowRef<'_>, other: RowRef<'_>) -> impl Iterator<Item = usize> {
     (0..one.schema().columns().len()).filter(move |column| one.differs(&other, *column))
-}
-
-/// A record with some columns of another row.
-fn with_columns(
-    record: &Record,
-    from: RowRef<'_>,
-    columns: impl IntoIterator<Item = usize>,
-) -> Result<Record> {
-    let mut editor = Editor::new(from.schema(), record.value())?;
-    editor.copy(from, columns)?;
-    Ok(Record::new(&Parts { value: &editor.finish()?, ..record.parts() }))
 }
