@@ -319,7 +319,8 @@ impl Archiver {
             flush.advance(&pages);
         }
         if let Some(erasure) = &mut self.erasure {
-            if erasure.flush.is_done() {
+            // The original of a repeat may come from a file that is yet to be erased from.
+            if erasure.flush.is_done() && !additions.has_archived_values {
                 erasure.clean.extend(written.into_iter().map(|file| file.path));
             }
             erasure.flush.advance(&pages);

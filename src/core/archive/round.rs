@@ -70,6 +70,8 @@ pub(super) struct Additions {
     pub(super) runs: BTreeMap<(Table, Day), Vec<Image>>,
     /// The rows in memory that repeat an event which had expired.
     pub(super) repeats: Repeats,
+    /// Whether images may have values from the files, besides those from the pages.
+    pub(super) has_archived_values: bool,
 }
 
 /// Raises the watermarks of the next manifest to the ends of the pages.
@@ -207,6 +209,7 @@ impl Builder<'_> {
         };
 
         for item in items {
+            let was_repeat = repeat.is_some();
             let (before, after) = match (item, archived.take()) {
                 (Item::Event(row), Some(original))
                     if self.columns.day(&original)? == self.columns.day(row)? =>
@@ -228,6 +231,7 @@ impl Builder<'_> {
                 (Item::Change { old, new }, _) => (Some(old.clone()), new.clone()),
             };
 
+            self.additions.has_archived_values |= was_repeat || repeat.is_some();
             self.add_images(before, after.clone(), &mut sequence)?;
             archived = after;
         }
