@@ -65,12 +65,30 @@ pub struct ArchiveState {
     pub requested: u64,
     /// The number of the last request that the archiver has fulfilled, or has failed at.
     pub answered: u64,
+    /// The number of the last request that the archiver has fulfilled.
+    pub fulfilled: u64,
     /// What the unanswered requests ask for, besides a flush.
     pub request: ArchiveRequest,
     /// The error of the archiver's last round, if that has failed.
     pub error: Option<Error>,
     /// The error of the last compaction or erasure, if that has failed.
     pub warning: Option<Error>,
+}
+
+impl ArchiveState {
+    /// The outcome of the request with this number; `None` until it is answered.
+    pub fn outcome(&self, request: u64) -> Option<Result<()>> {
+        if self.fulfilled >= request {
+            return Some(Ok(()));
+        }
+        if self.answered < request {
+            return None;
+        }
+
+        // A later round may have cleared the error, although the archive is still behind.
+        let interrupted = || Error::unavailable("the flush of the archive was interrupted");
+        Some(Err(self.error.clone().unwrap_or_else(interrupted)))
+    }
 }
 
 /// Counts of the contents of an archive.
@@ -120,6 +138,8 @@ pub struct ArchiveReport {
     pub labels: QueuedLabels,
     /// The number of the last request that it has fulfilled, or has failed at.
     pub answered: u64,
+    /// The number of the last request that it has fulfilled.
+    pub fulfilled: u64,
     /// The error of the last round.
     pub error: Option<Error>,
     /// The error of the last compaction or erasure.
@@ -234,6 +254,7 @@ impl Catalog {
                     state.summary = report.summary;
                     state.labels = report.labels;
                 }
+                state.fulfilled = state.fulfilled.max(report.fulfilled);
                 if report.answered >= state.answered {
                     state.answered = report.answered;
                     state.error.clone_from(&report.error);

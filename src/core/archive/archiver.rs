@@ -352,8 +352,11 @@ impl Archiver {
         // from there, and no reader needs to know.
         let is_outdated = outcome.as_ref().is_err_and(|error| error.class == Class::Conflict);
         let is_failure = outcome.is_err() && !is_outdated;
-        if let Some((number, _)) = self.request.take_if(|(_, flush)| is_failure || flush.is_done()) {
+        if let Some((number, flush)) = self.request.take_if(|(_, flush)| is_failure || flush.is_done()) {
             self.report.answered = number;
+            if flush.is_done() {
+                self.report.fulfilled = number;
+            }
         }
         if is_outdated {
             self.has_backlog = true;

@@ -63,9 +63,8 @@ impl Grid {
                 return Err(Error::conflict("the map's archive has been removed or moved").hint("try again"));
             }
 
-            let state = catalog.archive_state(map.id);
-            if state.answered >= requested {
-                return state.error.map_or(Ok(()), Err);
+            if let Some(outcome) = catalog.archive_state(map.id).outcome(requested) {
+                return outcome;
             }
             if catalog.archive_node(map).is_none() {
                 return Err(catalog.no_archive_node(map));
