@@ -174,8 +174,11 @@ async fn find_originals(
         return Ok(originals);
     }
 
+    // These are the files of the previous commit. If another archiver takes the next number and deletes one of
+    // them, the reader must see that its manifest is outdated, and not report a missing file.
+    let committed = Manifest { number: manifest.number - 1, ..manifest.clone() };
     let selection = Selection { since: None, keys: Some(keys) };
-    let mut reader = ArchiveReader::new(store.clone(), view.clone(), Arc::new(manifest.clone()), selection);
+    let mut reader = ArchiveReader::new(store.clone(), view.clone(), Arc::new(committed), selection);
     reader.retain_days(|day| days.contains(day));
     while let Some(rows) = reader.next().await? {
         for row in rows {
