@@ -45,6 +45,15 @@ impl WritePath<'_> {
         view: &MapView,
         has_row: bool,
     ) -> Result<Option<Completion>> {
+        // A recall that has already read the archived event would bring it back after the removal.
+        if has_row
+            && matches!(op.request.op, Op::Remove { .. })
+            && self.log.label_queue(view.map.id, op.request.key.packed())?.waits(true)
+        {
+            return Err(Error::conflict("the row cannot be removed while labels are queued for it")
+                .hint(format!("retry after `embergrid map recall {}`", view.map.name)));
+        }
+
         if !self.may_queue(op, view, has_row) {
             return Ok(None);
         }
