@@ -48,7 +48,20 @@ from ._definitions.features import (
     Sum,
     Unseen,
 )
-from ._definitions.maps import Column, Computed, Context, Key, Latest, Lookup, MapSpec, Rolling, Score, Verify, Windows
+from ._definitions.maps import (
+    Archive,
+    Column,
+    Computed,
+    Context,
+    Key,
+    Latest,
+    Lookup,
+    MapSpec,
+    Rolling,
+    Score,
+    Verify,
+    Windows,
+)
 from ._definitions.spec import Spec, from_toml, to_toml
 from ._directories import Exported
 from ._explanation import Explanation, RowExplanation
@@ -96,6 +109,7 @@ from .errors import (
 __version__ = _version("embergrid")
 __all__ = [
     "Applied",
+    "Archive",
     "AsyncBinding",
     "AsyncGrid",
     "AsyncMap",

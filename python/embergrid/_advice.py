@@ -25,6 +25,8 @@ CALLS = {
     "get KIND NAME": "grid.get(KIND, NAME)",
     "delete KIND NAME": "grid.delete(KIND, NAME)",
     "sql STATEMENT": "grid.sql(STATEMENT)",
+    "map archive MAP": "grid.map(MAP).flush_archive()",
+    "map archive MAP --continue": "grid.map(MAP).flush_archive(take_over=True)",
     "map correct MAP UPDATE": "grid.map(MAP).correct(WHERE, UPDATE)",
     "map drop MAP": "grid.drop_map(MAP)",
     "map erase MAP VALUE": "grid.map(MAP).erase(VALUE)",

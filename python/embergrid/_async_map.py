@@ -13,6 +13,7 @@ import pandas as pd
 import pyarrow as pa
 
 from . import _advice, _jobs, _loads, _native, _processors, _progress, _retrieval
+from ._administration import Report
 from ._columns import to_table, with_parsed_times
 from ._explanation import RowExplanation, of_row
 from ._frames import Frame, listed, wrap
@@ -432,6 +433,12 @@ class AsyncMap:
         """See `Map.erase`."""
         others = {name: _entities(each) for name, each in (also or {}).items()}
         return await self._run_job("StartErasure", wait, values=_entities(values), entity=entity, also=others)
+
+    async def flush_archive(self, *, take_over: bool = False, discard: str | None = None) -> Report:
+        """See `Map.flush_archive`."""
+        await self._open()
+        fields = {"continue": take_over, "discard": discard}
+        return await self._session.call("FlushArchive", map=self.name, **fields)
 
     async def _run_job(self, call: str, wait: bool, **fields: Any) -> Job:
         self._reject_idempotency_key()

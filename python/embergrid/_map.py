@@ -8,6 +8,7 @@ from typing import Any
 import pandas as pd
 import pyarrow as pa
 
+from ._administration import Report
 from ._async_map import AsyncMap, Entities, Entity
 from ._explanation import RowExplanation
 from ._loads import OnReport
@@ -603,7 +604,8 @@ class Map:
     ) -> Job:
         """Erases entities, such as a person's card, without confirmation.
 
-        It removes their rows and windows, and their values in the rows and windows of other entities.
+        It removes their rows and windows, and their values in the rows and windows of other entities. It does the same
+        in the map's archive.
 
         It runs as a job in the cluster, and continues if this call is interrupted. The job ends when the data has been
         purged from the logs of all nodes. A sink or a subscriber of any map misses changes (an overrun) if it lags by
@@ -624,6 +626,27 @@ class Map:
                 print(place["note"])
         """
         return complete(self._rows.erase(values, entity=entity, also=also, wait=wait))
+
+    def flush_archive(self, *, take_over: bool = False, discard: str | None = None) -> Report:
+        """Waits until the map's archive has all writes so far, and returns its status.
+
+        The cluster archives new events by itself. Call this before another program reads the files, after a restore,
+        and to give up a damaged file. It needs the grants `admin` and `read`.
+
+        Args:
+            take_over: Makes this cluster continue the archive, as a restored cluster must. A cluster that has written
+                the archive until now stops doing so.
+            discard: The path of a damaged or missing file, as an error has named it. The archive gives up its rows, and
+                features whose windows reach back to them are null in later backfills.
+
+        Returns:
+            The numbers of `events`, `changes`, `files` and `bytes`, and the `oldest` and `newest` event time.
+
+        Example::
+
+            print(payments.flush_archive()["events"])
+        """
+        return complete(self._rows.flush_archive(take_over=take_over, discard=discard))
 
     @property
     def schema(self) -> pa.Schema:

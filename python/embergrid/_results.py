@@ -98,8 +98,9 @@ class Erasure:
 
     Attributes:
         counts: `rows` counts the removed rows, and `window_states` the changed window states. `copies` counts the other
-            rows from which copied values were removed. `later_rows` counts the entities' rows that were written during
-            the job, which are not erased.
+            rows from which copied values were removed. `archived_rows` counts the rows of the archive's files that were
+            removed or have lost copied values. `later_rows` counts the entities' rows that were written during the job,
+            which are not erased.
         unreached: The places that may still have the data, each with its `kind`, its `name` and a `note` on what to do.
     """
 

@@ -130,6 +130,8 @@ def test_each_administrative_call_has_a_method():
         ("`embergrid job resume 7`, or `embergrid job cancel`", "`grid.resume_job(7)`, or `grid.cancel_job(ID)`"),
         ("`embergrid connector resume in --skip`", '`grid.resume_connector("in", skip=True)`'),
         ("`embergrid map remove in-dead --where true`", '`grid.map("in-dead").remove_where("true")`'),
+        ("`embergrid map archive m --continue`", '`grid.map("m").flush_archive(take_over=True)`'),
+        ("`embergrid map archive m --discard events/a`", '`grid.map("m").flush_archive(discard="events/a")`'),
         ("`embergrid get map`, `embergrid get map m`", '`grid.resources("map")`, `grid.get("map", "m")`'),
         ("give it up with the option `force=true`", "give it up with `force=True`"),
         ("use the option `label_delay=7d` or the option `entity`", 'use `label_delay="7d"` or `entity=`'),

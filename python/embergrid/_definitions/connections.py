@@ -19,7 +19,7 @@ class Secret(Definition):
 
 
 class ConnectionSpec(Spec):
-    """An external system that sources read from, and that sinks or backups write to. See `Spec`.
+    """An external system that sources read from, and that sinks, backups or archives write to. See `Spec`.
 
     This is the base of `FilesConnection`, `KafkaConnection`, `MqttConnection`, `PostgresConnection` and `S3Connection`.
     In these classes, `ca` has the PEM certificates to trust, and `cert` and `key` identify the client for mutual TLS.
@@ -32,7 +32,7 @@ class ConnectionSpec(Spec):
     _TAG_KEY = "type"
 
     _: KW_ONLY
-    serves: Literal["sources", "sinks", "both", "backups"] | None = None
+    serves: Literal["sources", "sinks", "both", "backups", "archives"] | None = None
 
 
 class FilesConnection(ConnectionSpec):

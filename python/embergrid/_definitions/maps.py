@@ -208,6 +208,27 @@ class Context(Definition):
     lookups: Sequence[Lookup] = ()
 
 
+class Archive(Definition):
+    """Keeps the events of a map as Parquet files, so that they can leave memory. No row expires before it is archived.
+
+    Attributes:
+        connection: The name of a `FilesConnection` or an `S3Connection` with `serves="archives"`.
+        path: The directory of the archive within the connection. The default is the map's name.
+        keep: The age at which events are deleted from the archive. By default they are kept for ever.
+        max_age: How often new events and labels are written. The default is a minute, or a shorter `ttl` of the map.
+
+    Example::
+
+        Archive("lake", keep="400d")
+    """
+
+    connection: str
+    _: KW_ONLY
+    path: str | None = None
+    keep: Duration | None = None
+    max_age: Duration | None = None
+
+
 class MapSpec(Spec):
     """The definition of a map. See `Spec`.
 
@@ -233,6 +254,7 @@ class MapSpec(Spec):
         when_full: What happens at a memory limit. `refuse` rejects writes. `evict` removes rows that are rarely read,
             and is only for plain maps.
         requires_approval: Whether a second user must approve each change of the map and its bindings.
+        archive: The place that keeps the events of an event map after the `ttl` has removed them from memory.
 
     Example::
 
@@ -262,6 +284,7 @@ class MapSpec(Spec):
     requires_approval: bool = False
     rolling: Rolling | None = None
     context: Context | None = None
+    archive: Archive | None = None
     sample: InitVar[Any] = None
     labels: InitVar[str | Sequence[str]] = ()
     unstored: InitVar[str | Sequence[str]] = ()
@@ -322,6 +345,7 @@ class MapArguments(TypedDict, total=False):
     requires_approval: bool
     rolling: Rolling | None
     context: Context | None
+    archive: Archive | None
     sample: Any
     labels: str | Sequence[str]
     unstored: str | Sequence[str]
