@@ -21,6 +21,7 @@ export function describe(map, allBindings) {
   return {
     name: map.name,
     spec: map.spec,
+    archive: map.status.archive,
     isPlain: map.spec.kind === "plain",
     key: { name: key?.name ?? "__key", type: key?.type },
     entity,

@@ -1,11 +1,12 @@
 // A map: a query box, a way to one row, and the schema.
 
+import { bytes, plural, time } from "../../format.js";
 import { useDefinitions } from "../../poll.js";
 import { cli } from "../../quote.js";
 import { href, rowHref } from "../../route.js";
 import { findMap } from "../../schema.js";
 import { html } from "../../ui/html.js";
-import { Card, Facts, Loaded, Needs, Page } from "../../ui/layout.js";
+import { Card, Facts, Loaded, Message, Needs, Page } from "../../ui/layout.js";
 import { Table } from "../../ui/table.js";
 import { FindEntity } from "../entity.js";
 import { NoMap, useRowCounts } from "./list.js";
@@ -37,12 +38,13 @@ function FindRow({ map }) {
 function Schema({ map }) {
   const { ttl, max_idle: maxIdle, max_memory: maxMemory } = map.spec;
   const facts = [
-    ["Rows", useRowCounts([map.name])(map.name)],
+    [map.archive ? "Rows in memory" : "Rows", useRowCounts([map.name])(map.name)],
     ["Key", `${map.key.name} (${map.key.type ?? "any type"})`],
     map.entity && ["Partitioned by", map.entity.name],
     ttl && ["Time to live (TTL)", ttl],
     maxIdle && ["Expires if idle for", maxIdle],
     maxMemory && ["Memory limit", maxMemory],
+    ...(map.archive ? archiveFacts(map.archive) : []),
     ["Writes", html`<a href=${href(["live"], { map: map.name })}>Watch live</a>`],
   ];
   const columns = [
@@ -60,6 +62,15 @@ function Schema({ map }) {
       <${Facts} of=${facts.filter(Boolean)} />
       <${Table} label="Columns" columns=${columns} rows=${rows} empty="This is a plain map. Its values are raw bytes, so it has no columns." />
     <//>`;
+}
+
+function archiveFacts(archive) {
+  return [
+    ["Archive", `${plural(archive.events, "event")} in ${plural(archive.files, "file")} (${bytes(archive.bytes)})`],
+    archive.oldest && ["Archived event times", `${time(archive.oldest)} to ${time(archive.newest)}`],
+    archive.error && ["Archive error", html`<${Message} text=${archive.error} />`],
+    archive.warning && ["Archive warning", html`<${Message} text=${archive.warning} />`],
+  ];
 }
 
 function writtenSource({ label, nullable, min, max }) {
