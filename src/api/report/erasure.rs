@@ -65,6 +65,8 @@ pub enum UnreachedKind {
     Lookup,
     /// A map that has the same rows, because `restore --as` has made one of the two from the other.
     Copy,
+    /// Old versions and copies of the files of the map's archive, and the files of its earlier archives.
+    Archive,
     /// The drift reference of a binding.
     DriftReference,
     /// The record of another job.

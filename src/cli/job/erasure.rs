@@ -21,6 +21,10 @@ pub(super) fn details(job: &Job) -> String {
         counted(counts.window_states, "window state"),
         counted(counts.copies, "other row")
     )];
+    if counts.archived_rows > 0 {
+        let rows = counted(counts.archived_rows, "row");
+        lines.push(format!("in the archive, removed or changed {at_least}{rows}"));
+    }
     lines.push(outcome(job, counts).to_owned());
     lines.push("out of reach:".to_owned());
     lines.extend(unreached.iter().map(|place| format!("  {}", place.note)));

@@ -83,6 +83,7 @@ pub(super) fn report(catalog: &Catalog, caller: &Caller, job: &embergrid_catalog
         places.add_latest(map, subjects);
         places.add_records(map, job);
         places.add_copies(map);
+        places.add_archive(map);
     }
 
     let note =
@@ -276,6 +277,17 @@ impl Places<'_> {
                 self.add_map(UnreachedKind::Copy, other, holds);
             }
         }
+    }
+
+    /// Adds what stays although the erasure rewrites the files of the map's archive.
+    fn add_archive(&mut self, map: &Map) {
+        let Some(archive) = &map.archive else { return };
+        let connection = archive.settings.connection.as_str();
+        let note = format!(
+            "the store of the connection `{connection}` may keep old versions or snapshots of the archive's \
+             files, and an earlier archive of the map keeps everything: delete those"
+        );
+        self.add(UnreachedKind::Archive, Some(connection), note);
     }
 
     /// Adds the records in the catalog that may have values of rows, and that a purge keeps.
