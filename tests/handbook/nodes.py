@@ -21,11 +21,12 @@ def _free_peer_addresses() -> list[str]:
 
 
 @contextmanager
-def cluster(binary: Path) -> Iterator[str]:
-    """Starts a cluster, and yields its client addresses. The nodes are killed on exit."""
+def cluster(binary: Path, lake: Path) -> Iterator[str]:
+    """Starts a cluster that may keep archives in `lake`, and yields its client addresses. It is killed on exit."""
     peers = _free_peer_addresses()
     environment = {name: value for name, value in os.environ.items() if not name.startswith("EMBERGRID_")}
     environment["EMBERGRID_CLUSTER_SECRET"] = secrets.token_hex(16)
+    environment["EMBERGRID_CONNECTORS__ROOTS"] = json.dumps([str(lake)])
     # The nodes share their cores with the training.
     environment["EMBERGRID_NODE__FAILURE_TIMEOUT_MS"] = "10000"
     environment["EMBERGRID_TELEMETRY__FILTER"] = "warn"
