@@ -36,6 +36,8 @@ pub struct ArchiveSpec {
 
 /// The state of a map's archive. Times are in RFC 3339.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+// A reply and a part of another status need different schemas, which cannot share a name.
+#[schemars(inline)]
 pub struct ArchiveStatus {
     /// The node that writes the archive, or null if no node can.
     pub node: Option<String>,
