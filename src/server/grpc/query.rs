@@ -10,7 +10,7 @@ use embergrid_service::{
     sql_messages::{self, first_reply},
     stream,
 };
-use embergrid_types::{Error, Result};
+use embergrid_types::{Error, Key, Result};
 use futures_util::{
     FutureExt, StreamExt, TryStreamExt,
     stream::{BoxStream as Replies, iter},
@@ -35,10 +35,13 @@ pub(super) async fn open(
     if !request.archived_ids.is_empty() {
         let ids = request.archived_ids.into_iter().map(|id| rows::key(Some(id))).collect::<Result<_>>()?;
         let keys = service.archived_keys(&map, ids).await?;
-        let keyed = |key| v1::KeyedRow { key: Some(rows::wire_key(key)), ..Default::default() };
+        let keyed = |key: &Key| {
+            let payload = Some(v1::key::Payload::Packed(Bytes::copy_from_slice(key.packed())));
+            v1::KeyedRow { key: Some(v1::Key { payload, affinity: None }), ..Default::default() }
+        };
         let pages = keys
             .chunks(KEYS_PER_REPLY)
-            .map(|page| Ok(v1::QueryReply { rows: page.iter().map(keyed).collect() }));
+            .map(|page| Ok(v1::QueryReply { rows: page.iter().map(keyed).collect(), progress: None }));
         return Ok(until_deadline(iter(Vec::from_iter(pages)).boxed(), timeout.map(sleep)));
     }
 

@@ -2,6 +2,7 @@
 
 mod files;
 mod readers;
+mod recall;
 
 use std::{
     collections::BTreeMap,
@@ -98,7 +99,7 @@ impl Lake {
 
     /// Writes the [`payments`] with these ids to a map, as live ones.
     fn load(&self, node: &Node, map: &str, ids: Range<i64>) {
-        node.run(&["map", "load", map, &self.write("payments.csv", &payments(ids))]).json();
+        node.run(&["map", "load", map, &self.write("payments.csv", &payments(ids)), "--live"]).json();
     }
 
     /// The paths of the files of a table of the archive of `payments`.

@@ -22,7 +22,7 @@ export class ApiError extends Error {
 
   /** Whether the same request may succeed later. */
   get isTransient() {
-    return !["invalid", "not_found", "conflict", "outdated", "denied", "unauthenticated"].includes(this.kind);
+    return !["invalid", "not_found", "conflict", "outdated", "queued", "denied", "unauthenticated"].includes(this.kind);
   }
 }
 
