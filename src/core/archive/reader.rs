@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use embergrid_catalog::Catalog;
 use embergrid_definitions::rolling::Horizons;
-use embergrid_types::{Error, Key, Result, Timestamp};
+use embergrid_types::{Error, JobId, Key, Result, Timestamp};
 
 use super::{
     DataFile, Day, Image, Manifest, Store, compare_keys,
@@ -50,6 +50,8 @@ pub struct ArchiveReader {
     last_key: Option<Key>,
     read_rows: u64,
     total_rows: u64,
+    /// The erasure that was under way when the archive was opened.
+    erasure: Option<JobId>,
 }
 
 impl ArchiveReader {
@@ -66,7 +68,9 @@ impl ArchiveReader {
     ) -> Result<Self> {
         let manifest = load(&*store, catalog, &view).await?;
         check_owner(&manifest, catalog, &view)?;
-        Ok(ArchiveReader::new(store, view, manifest, selection))
+
+        let erasure = catalog.jobs().find(|job| job.map == view.map.id && job.is_erasing()).map(|job| job.id);
+        Ok(ArchiveReader { erasure, ..ArchiveReader::new(store, view, manifest, selection) })
     }
 
     pub(super) fn new(
@@ -88,6 +92,7 @@ impl ArchiveReader {
             last_key: None,
             read_rows: 0,
             total_rows: 0,
+            erasure: None,
         };
 
         for (day, files) in reader.manifest.days().into_iter().rev() {
@@ -146,6 +151,11 @@ impl ArchiveReader {
     /// last read, so that it covers the days that were deleted meanwhile.
     pub fn horizons(&self) -> Horizons {
         self.manifest.horizons(&self.view)
+    }
+
+    /// The erasure whose entities the files may still have, although they have left memory.
+    pub(crate) fn unfinished_erasure(&self) -> Option<JobId> {
+        self.erasure
     }
 
     /// The number of the manifest that is being read.

@@ -74,6 +74,26 @@ impl Sources {
         let reader = self.retry(|| self.host.read_archive(view, Selection { since, keys: None })).await?;
         Ok(ArchiveScan { sources: self, view, reader, slice: TimeSlice::default() })
     }
+
+    /// The same for a job that stores what it computes. It waits until no erasure is under way, because it
+    /// would bring the erased values back into memory. A later erasure fences it (protocol rule 95).
+    pub(super) async fn scan_archive_for_job(
+        &self,
+        map: MapId,
+        since: Option<Timestamp>,
+    ) -> Result<ArchiveScan<'_>> {
+        let view = self.map(map)?;
+        let open = || async move {
+            let reader = self.host.read_archive(view, Selection { since, keys: None }).await?;
+            match reader.unfinished_erasure() {
+                Some(job) => {
+                    Err(Error::unavailable(format!("waiting until job {job} has erased from the archive")))
+                }
+                None => Ok(reader),
+            }
+        };
+        Ok(ArchiveScan { sources: self, view, reader: self.retry(open).await?, slice: TimeSlice::default() })
+    }
 }
 
 /// The time from which a scan must have all events, for windows that are read at `first_read` or later.

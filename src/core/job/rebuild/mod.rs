@@ -148,7 +148,7 @@ pub(super) async fn collect<'a>(
 
     let mut earlier_commit = None;
     if is_own_entity && is_archived {
-        earlier_commit = Some(pass.sources().scan_archive(pass.job.map, None).await?.commit());
+        earlier_commit = Some(pass.sources().scan_archive_for_job(pass.job.map, None).await?.commit());
     }
 
     // The journals come first, so that every event that the rows do not show yet is journalled.

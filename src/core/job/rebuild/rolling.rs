@@ -88,7 +88,7 @@ pub(super) async fn collect_archived(
     }
 
     let sources = pass.sources();
-    let mut scan = sources.scan_archive(pass.job.map, since).await?;
+    let mut scan = sources.scan_archive_for_job(pass.job.map, since).await?;
     while let Some(rows) = scan.next().await? {
         yield_now().await;
         let now = pass.time().await?;

@@ -105,7 +105,7 @@ impl WindowReplay {
             slice.spend(0).await;
         }
 
-        let mut scan = sources.scan_archive(self.view.map.id, since).await?;
+        let mut scan = sources.scan_archive_for_job(self.view.map.id, since).await?;
         while let Some(batch) = scan.next().await? {
             self.begin_batch(sources, batch.len()).await?;
             for archived in batch {

@@ -296,7 +296,7 @@ async fn pull_archived(
     let mut survey = Survey::default();
     let mut slice = TimeSlice::default();
 
-    let mut scan = sources.scan_archive(map, since).await?;
+    let mut scan = sources.scan_archive_for_job(map, since).await?;
     while let Some(rows) = scan.next().await? {
         let now = sources.time().await?;
         let query = EventQuery { map, wanted: wanted.clone(), hashes: ALL_HASHES, now, after: None };
