@@ -523,6 +523,34 @@ mutants! {
     /// Rule 115: a row that is changed without a new version still counts as the row of the cut.
     CutMissesRewrites,
 
+    // Archives.
+    /// Rule 119: an archiver lets rows expire before it has committed their manifest.
+    ReleasesBeforeCommit,
+    /// Rule 119: a commit counts although its manifest is not the latest afterwards.
+    TrustsCreatedManifest,
+    /// Rule 119: the table of unarchived changes is read before the rows.
+    ReadsChangesBeforeRows,
+    /// Rule 119: a row is archived as a new event without a lookup, although it may repeat an archived one.
+    ArchivesRepeats,
+    /// Rule 119: a repeat that changes after it was archived takes the place of its original.
+    ChangedRepeatReplacesOriginal,
+    /// Rule 119: a row expires although it has changed since the archiver has read it.
+    ExpiresChangedRows,
+    /// Rule 119: a watermark still counts in a later generation of its partition.
+    KeepsWatermarkAcrossGenerations,
+    /// Rule 119: a sweep also deletes the files that were written for a later commit.
+    SweepsUndecidedFiles,
+    /// Rule 119: an erasure checks the files before the archive has the unarchived changes.
+    ErasesArchiveBeforeFlush,
+
+    // Recall.
+    /// Rule 120: a label for a row in memory is applied at once, although earlier ones are queued.
+    LabelOvertakesQueue,
+    /// Rule 120: a row expires although labels wait for it.
+    ExpiresAwaitedRows,
+    /// Rule 120: a recall may start during an erasure.
+    RecallsDuringErasure,
+
     // Time.
     /// Rule 55: a node trusts its own wall clock, even if the others disagree.
     TrustsOwnClock,

@@ -19,6 +19,8 @@ pub(crate) struct Arguments {
     context: bool,
     /// An operator erases the entities that the clients write.
     erasures: bool,
+    /// The same in a map with an archive.
+    archive: bool,
     alterations: bool,
     /// Models change by rollouts.
     rollouts: bool,
@@ -104,6 +106,7 @@ impl Arguments {
                 "--rolling" => read.rolling = true,
                 "--context" => read.context = true,
                 "--erasures" => read.erasures = true,
+                "--archive" => read.archive = true,
                 "--alterations" => read.alterations = true,
                 "--rollouts" => read.rollouts = true,
                 "--processors" => read.processors = true,
@@ -135,14 +138,22 @@ impl Arguments {
 
     /// What a seed of the cluster is to show.
     pub(crate) fn plan(&self) -> Plan {
-        let workloads =
-            [self.rolling, self.context, self.erasures, self.alterations, self.connectors, self.upstream]
-                .into_iter()
-                .filter(|is_on| *is_on)
-                .count();
+        let workloads = [
+            self.rolling,
+            self.context,
+            self.erasures,
+            self.archive,
+            self.alterations,
+            self.connectors,
+            self.upstream,
+        ]
+        .into_iter()
+        .filter(|is_on| *is_on)
+        .count();
         assert!(
             workloads <= 1,
-            "--rolling, --context, --erasures, --alterations, --connectors and --upstream are workloads: choose one"
+            "--rolling, --context, --erasures, --archive, --alterations, --connectors and --upstream are \
+             workloads: choose one"
         );
         let plan = if self.short {
             Plan::short()
@@ -157,7 +168,8 @@ impl Arguments {
             only_moves: self.moves,
             rolling: self.rolling,
             context: self.context,
-            erasures: self.erasures,
+            erasures: self.erasures || self.archive,
+            archive: self.archive,
             alterations: self.alterations,
             rollouts: self.rollouts,
             processors: self.processors,

@@ -46,7 +46,7 @@ type Verdict = Result<(), String>;
 type Case = fn(Extent) -> Verdict;
 
 /// The cases of every run, by name.
-const ALWAYS: [(&str, Case); 24] = [
+const ALWAYS: [(&str, Case); 25] = [
     ("the_search_for_an_order_rejects_what_cannot_be", |_| the_search_for_an_order_rejects_what_cannot_be()),
     ("the_search_for_an_order_finds_one_where_one_is", |_| the_search_for_an_order_finds_one_where_one_is()),
     ("the_promises_hold", the_promises_hold),
@@ -61,6 +61,7 @@ const ALWAYS: [(&str, Case); 24] = [
     ("rollouts_serve_each_row_by_one_revision", rollouts_serve_each_row_by_one_revision),
     ("jobs_update_each_row_once", jobs_update_each_row_once),
     ("erased_addresses_are_nowhere", erased_addresses_are_nowhere),
+    ("the_archive_has_each_change_once", the_archive_has_each_change_once),
     ("changed_definitions_keep_rows_and_decisions", changed_definitions_keep_rows_and_decisions),
     ("context_counts_each_event_once", context_counts_each_event_once),
     ("a_restored_backup_is_one_moment", a_restored_backup_is_one_moment),
@@ -209,6 +210,10 @@ fn erased_addresses_are_nowhere(extent: Extent) -> Verdict {
         &Plan { erasures: true, ..Plan::short() },
         &floors::ERASURES.map(|(name, _)| name),
     )
+}
+
+fn the_archive_has_each_change_once(extent: Extent) -> Verdict {
+    pass_and_reach(extent, SEEDS / 5, &Plan::short().with_archive(), &floors::ARCHIVE.map(|(name, _)| name))
 }
 
 fn changed_definitions_keep_rows_and_decisions(extent: Extent) -> Verdict {

@@ -88,6 +88,22 @@ pub(crate) const BACKUPS: [(&str, u64); 4] =
 /// The same with erasures.
 pub(crate) const ERASURES: [(&str, u64); 2] = [("erased_addresses", 500), ("erased_copies", 500)];
 
+/// The same with an archive.
+pub(crate) const ARCHIVE: [(&str, u64); 12] = [
+    ("expired", 20_000),
+    ("scored_late", 2_000),
+    ("erased_addresses", 200),
+    ("archivers", 800),
+    ("archived_images", 40_000),
+    ("archive_scans", 100),
+    ("outdated_manifests", 100),
+    ("lost_store_answers", 100),
+    ("repeats_after_expiry", 600),
+    ("recalled_rows", 600),
+    ("recalled_labels", 3_000),
+    ("missing_events", 1_000),
+];
+
 /// The same with changes of a map's definition.
 pub(crate) const ALTERATIONS: [(&str, u64); 4] =
     [("alterations", 500), ("outdated_writes", 2_000), ("compacted_rows", 20_000), ("redefined_rows", 5_000)];
@@ -213,6 +229,7 @@ pub(crate) fn reached(plan: &Plan, seen: &Seen, seeds: u64) -> Vec<Floor> {
         _ if plan.backups => &BACKUPS[..],
         _ if plan.rollouts => &ROLLOUTS[..],
         _ if plan.upstream => &UPSTREAM[..],
+        _ if plan.archive => &ARCHIVE[..],
         _ if plan.erasures => &ERASURES[..],
         _ if plan.alterations => &ALTERATIONS[..],
         _ if plan.processors => &PROCESSORS[..],

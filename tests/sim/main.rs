@@ -20,6 +20,7 @@
 //! - `--keyed` gives the writes of any workload idempotency keys in place of sessions;
 //! - `--erasures` has an operator who erases the cards and devices of the clients, and recomputes windows
 //!   meanwhile;
+//! - `--archive` gives that map an archive, from which labels recall the rows that have left memory;
 //! - `--alterations` has an operator who relaxes, drops and redefines the columns of the map that clients write;
 //! - `--context` has clients that write events and labels to a map with windows of other entities, and
 //!   lookups of another map's rows and windows;

@@ -7,7 +7,7 @@ use super::{
 };
 
 /// The flags of each mode, and its weight in a run over all modes.
-const MODES: [(&str, u64); 28] = [
+const MODES: [(&str, u64); 30] = [
     ("", 10),
     ("--rolling", 5),
     ("--durable", 30),
@@ -36,6 +36,8 @@ const MODES: [(&str, u64); 28] = [
     ("--backups --connectors", 2),
     ("--alterations", 3),
     ("--alterations --durable", 2),
+    ("--archive", 6),
+    ("--archive --durable", 4),
 ];
 
 /// The seeds of each mode whose traces are printed. The seed modulo 8 selects the faults of disks.

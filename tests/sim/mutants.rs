@@ -199,6 +199,9 @@ fn plans_for(mutant: Mutant) -> fn(u64) -> Plan {
     if breaks(115) {
         return |_| Plan { context: true, backups: true, ..Plan::full() };
     }
+    if breaks(119) || breaks(120) {
+        return |_| Plan::full().with_archive();
+    }
     if breaks(95) {
         return |_| Plan { erasures: true, ..Plan::full() };
     }

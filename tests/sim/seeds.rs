@@ -13,9 +13,15 @@ use super::{
 };
 
 /// Operations of definite outcome, without which a seed does not count. An origin that is one writer gets to
-/// few of them.
+/// few of them. With an archive the clients are few, because each of their writes causes much other work.
 fn fewest_operations(plan: &Plan) -> u64 {
-    if plan.upstream { 500 } else { 2_000 }
+    if plan.upstream {
+        500
+    } else if plan.archive {
+        1_000
+    } else {
+        2_000
+    }
 }
 
 /// A way to run a seed.

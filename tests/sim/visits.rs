@@ -1,8 +1,10 @@
 //! The map whose entities are erased. Each visit has an address of its own, which `first` and `last` copy
-//! wherever they can.
+//! wherever they can. In a run with an archive, the map also has scores, counts and a `ttl`.
 
-use embergrid_api::resource::map::MapSpec;
-use embergrid_catalog::Command;
+use embergrid_api::resource::{ResourceFile, map::MapSpec};
+use embergrid_catalog::{ChangeSet, Command, Map};
+
+use crate::grid;
 
 pub(crate) const MAP: &str = "visits";
 
@@ -40,6 +42,63 @@ const DEFINITION: &str = "format = 1
 
 pub(crate) fn birth() -> Command {
     Command::apply_map(&MapSpec::parse_file("visits.toml", DEFINITION).unwrap())
+}
+
+/// The same map with an archive, and a binding whose scores may come late.
+pub(crate) fn archived_birth() -> [Command; 2] {
+    [define_archived(false), Command::apply_binding(&grid::binding(MAP, "store_unscored"))]
+}
+
+/// Defines the archived map, with the column that is added during a run or without.
+pub(crate) fn define_archived(has_tip: bool) -> Command {
+    let tip = if has_tip { "{ name = 'tip', type = 'i64', nullable = true }," } else { "" };
+    let text = format!(
+        "[connection.lake]
+        type = 'files'
+        directory = '/lake'
+        shared = true
+        serves = 'archives'
+        [map.{MAP}]
+        key = {{ name = 'id', type = 'i64', affinity = 'card' }}
+        ttl = '2s'
+        archive = {{ connection = 'lake', max_age = '1s' }}
+        columns = [
+            {{ name = 'amount', type = 'i64' }},
+            {{ name = 'card', type = 'i64' }},
+            {{ name = 'time', type = 'timestamp' }},
+            {{ name = 'device', type = 'i64' }},
+            {{ name = 'shop', type = 'i64' }},
+            {{ name = 'address', type = 'str' }},
+            {{ name = 'is_fraud', type = 'bool', nullable = true, label = true }},
+            {{ name = 'review', type = 'i64', nullable = true, label = true }},
+            {tip}
+        ]
+        scores = [{{ name = 'risk', type = 'f32' }}]
+        [map.{MAP}.rolling]
+        entity = 'card'
+        time = 'time'
+        lateness = '10m'
+        features = [
+            {{ name = 'card_first', agg = 'first', of = 'address', over = '1h' }},
+            {{ name = 'card_count', agg = 'count', over = '1h' }},
+        ]
+        [[map.{MAP}.context.windows]]
+        entity = 'device'
+        features = [
+            {{ name = 'device_last', agg = 'last', of = 'address', over = '1h' }},
+            {{ name = 'device_count', agg = 'count', over = '1h' }},
+        ]
+        [[map.{MAP}.context.windows]]
+        entity = 'shop'
+        on = 'is_fraud'
+        features = [{{ name = 'fraud_count', agg = 'count', over = '1h' }}]"
+    );
+    Command::Apply(ChangeSet::parse(&[ResourceFile { place: "visits.toml".into(), text }], None).unwrap())
+}
+
+/// Whether the archived map has got its added column.
+pub(crate) fn has_tip(map: &Map) -> bool {
+    map.schema().unwrap().column("tip").is_some()
 }
 
 /// The address of the visit with this id.

@@ -8,6 +8,7 @@
 
 use std::sync::Arc;
 
+use embergrid_base::mutant::Mutant;
 use embergrid_types::{Error, MapId, Result, Timestamp};
 
 use super::jobs::{self, active};
@@ -39,7 +40,9 @@ impl Catalog {
     /// Fails if a map has no archive, or is being erased from.
     pub fn check_recall(&self, map: &Map) -> Result<()> {
         map.require_archive()?;
-        if let Some(erasure) = active(self).find(|job| job.map == map.id && job.is_erasing()) {
+        if let Some(erasure) = active(self).find(|job| job.map == map.id && job.is_erasing())
+            && !Mutant::RecallsDuringErasure.is_on()
+        {
             let message = format!("no row is recalled while job {} erases from `{}`", erasure.id, map.name);
             return Err(Error::conflict(message).hint(format!(
                 "queued labels are applied afterwards: see `embergrid job show {}`",

@@ -17,6 +17,7 @@ use std::{
     time::Duration,
 };
 
+use embergrid_base::mutant::Mutant;
 use embergrid_catalog::{
     ArchiveChange, ArchiveReport, ArchiveRequest, Catalog, Command, Job, JobChange, JobStage, QueuedLabels,
 };
@@ -304,6 +305,10 @@ impl Archiver {
         let has_restarted = next.watermarks.iter().any(|(partition, watermark)| {
             latest.watermarks.get(partition).is_none_or(|old| old.generation != watermark.generation)
         });
+        if Mutant::ReleasesBeforeCommit.is_on() {
+            self.manifest = Some(Arc::new(next.clone()));
+            self.release(step, &pages, round::Repeats::new()).await?;
+        }
         if has_items || has_restarted || next.files != latest.files {
             self.commit(&latest, next, &written).await?;
         } else {
@@ -431,7 +436,8 @@ impl Archiver {
     ) -> Result<Arc<Manifest>> {
         let next = Arc::new(next);
         self.store.create_manifest(next.clone()).await?;
-        if self.store.latest_manifest().await?.as_ref() != Some(&next) {
+        let is_latest = self.store.latest_manifest().await?.as_ref() == Some(&next);
+        if !is_latest && !Mutant::TrustsCreatedManifest.is_on() {
             return Err(Error::conflict("another archiver has written the archive meanwhile"));
         }
         self.adopt(next.clone());
@@ -490,7 +496,8 @@ impl Archiver {
 
         let listed: BTreeSet<&str> = manifest.files.iter().map(|file| file.path.as_str()).collect();
         for path in self.store.list().await? {
-            let is_decided = DataFile::commit_of(&path).is_some_and(|commit| commit <= manifest.number);
+            let is_decided = DataFile::commit_of(&path).is_some_and(|commit| commit <= manifest.number)
+                || Mutant::SweepsUndecidedFiles.is_on();
             if is_decided && !listed.contains(path.as_str()) {
                 self.store.remove(&path).await?;
             }

@@ -9,6 +9,7 @@
 
 use std::collections::BTreeSet;
 
+use embergrid_base::mutant::Mutant;
 use embergrid_catalog::{Command, Job, JobChange, JobPart};
 use embergrid_definitions::erasure::Eraser;
 use embergrid_types::{Error, JobId, PartitionId, Result, Timestamp};
@@ -36,7 +37,7 @@ pub(super) struct Rewritten {
 
 impl Erasure {
     pub(super) fn new(job: &Job, partition_count: u16) -> Self {
-        let flush = Flush::new(partition_count);
+        let flush = Flush::new(if Mutant::ErasesArchiveBeforeFlush.is_on() { 0 } else { partition_count });
         Erasure { job: job.id, round: job.round, flush, clean: BTreeSet::new(), erased: 0 }
     }
 

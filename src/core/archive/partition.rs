@@ -9,6 +9,7 @@
 
 use std::{collections::HashSet, sync::Arc};
 
+use embergrid_base::mutant::Mutant;
 use embergrid_types::{CatalogVersion, Error, MapId, Result, RowVersion, SchemaId, Timestamp};
 use serde::{Deserialize, Serialize};
 
@@ -121,11 +122,12 @@ impl PageQuery {
         let position = position(partition).await?;
         let after = match self.after {
             Some(watermark) if watermark.generation == position.generation => watermark.version,
+            Some(watermark) if Mutant::KeepsWatermarkAcrossGenerations.is_on() => watermark.version,
             _ => RowVersion(0),
         };
         let is_wanted = |version: RowVersion| after < version && version <= position.version;
 
-        let rows = scan(partition, self.map, |row| is_wanted(row.row_version())).await?;
+        let mut rows = scan(partition, self.map, |row| is_wanted(row.row_version())).await?;
 
         // An entry changes a row before it adds the record of that change. After this wait, the table has
         // every change that the scan has seen.
@@ -133,6 +135,10 @@ impl PageQuery {
         let table = self.map.unarchived_changes();
         let mut changes = scan(partition, table, |change| change.row_version() > after).await?;
         changes.sort_unstable_by(|one, other| one.key().cmp(other.key()));
+        if Mutant::ReadsChangesBeforeRows.is_on() {
+            self::position(partition).await?;
+            rows = scan(partition, self.map, |row| is_wanted(row.row_version())).await?;
+        }
 
         // A row is a new event unless a change has given it its version. Changes beyond the position are
         // left to a later page, but tell what their rows were before.

@@ -12,9 +12,12 @@ use std::{
     sync::Arc,
 };
 
-use embergrid_base::row::{
-    Editor, LABELS_ADMITTED, RowRef, Scalar,
-    label::{BoolLabel, MAX_CHANGES},
+use embergrid_base::{
+    mutant::Mutant,
+    row::{
+        Editor, LABELS_ADMITTED, RowRef, Scalar,
+        label::{BoolLabel, MAX_CHANGES},
+    },
 };
 use embergrid_types::{Generation, Key, PartitionId, Result, RowVersion, Timestamp};
 
@@ -170,7 +173,7 @@ async fn find_originals(
     }
 
     let mut originals = HashMap::new();
-    if keys.is_empty() {
+    if keys.is_empty() || Mutant::ArchivesRepeats.is_on() {
         return Ok(originals);
     }
 
@@ -244,7 +247,7 @@ impl Builder<'_> {
     /// Whether a row in memory is a repeat that an earlier round has met, and not the archived event itself.
     /// That has the same version, or else the same values, as after a restore.
     fn is_repeat(&self, row: &Record, original: &Record) -> Result<bool> {
-        if row.row_version() == original.row_version() {
+        if row.row_version() == original.row_version() || Mutant::ChangedRepeatReplacesOriginal.is_on() {
             return Ok(false);
         }
         let stored = self.columns.row(original)?;

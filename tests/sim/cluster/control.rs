@@ -22,6 +22,8 @@ pub(crate) enum Asker {
     Start(NodeId, u64),
     /// The task of a connector on a node.
     Connector(NodeId),
+    /// A task around an archive, and the tag of its proposal.
+    Archive(NodeId, u64),
     /// Nobody who would do anything about it.
     Operator,
 }
@@ -33,6 +35,7 @@ impl Asker {
             | Asker::Primaries(node, ..)
             | Asker::Sessions(node, _)
             | Asker::Connector(node)
+            | Asker::Archive(node, _)
             | Asker::Start(node, _) => Some(node),
             Asker::Operator => None,
         }

@@ -87,6 +87,8 @@ pub(crate) enum Event {
     Update,
     /// The operator of erasures and their passes take a turn.
     Erase,
+    /// The archivers take a turn.
+    Archive,
     /// The operator who changes a definition, and the passes of its jobs, take a turn.
     Alter,
     /// The operator of backups takes the next step.

@@ -8,6 +8,7 @@
 //! - `clients`, `subscriber`: who uses the cluster;
 //! - `connection`, `stream`, `draft`: how clients do;
 //! - `topic`, `upstream`, `target`: what a source reads, and sinks write;
+//! - `lake`: the store of an archive, and what its archivers see of the cluster;
 //! - `owed`, `places`: what nodes keep for them, and tell them;
 //! - `restored`: the new cluster that a backup is restored into;
 //! - `faults`: what goes wrong;
@@ -23,6 +24,7 @@ mod disk;
 mod draft;
 mod events;
 mod faults;
+mod lake;
 mod machine;
 mod models;
 mod network;

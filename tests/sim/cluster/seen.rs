@@ -44,6 +44,19 @@ pub(crate) struct Seen {
     pub(crate) upgrades: u64,
     pub(crate) erased_addresses: u64,
     pub(crate) erased_copies: u64,
+    /// Archivers that were started.
+    pub(crate) archivers: u64,
+    pub(crate) archived_images: u64,
+    pub(crate) archive_scans: u64,
+    /// Attempts to commit under a number that another archiver had used.
+    pub(crate) outdated_manifests: u64,
+    pub(crate) lost_store_answers: u64,
+    pub(crate) repeats_after_expiry: u64,
+    pub(crate) queued_labels: u64,
+    pub(crate) recalled_rows: u64,
+    pub(crate) recalled_labels: u64,
+    /// Recalls of keys that had no event.
+    pub(crate) missing_events: u64,
     /// Changes of a map's definition that were proposed.
     pub(crate) alterations: u64,
     /// Rows that were packed before a column was dropped or widened, and stored after it.
@@ -246,7 +259,7 @@ impl Seen {
     }
 
     /// All counts by name, without the trace.
-    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 140] {
+    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 150] {
         [
             ("steps", &mut self.steps),
             ("operations", &mut self.operations),
@@ -276,6 +289,16 @@ impl Seen {
             ("upgrades", &mut self.upgrades),
             ("erased_addresses", &mut self.erased_addresses),
             ("erased_copies", &mut self.erased_copies),
+            ("archivers", &mut self.archivers),
+            ("archived_images", &mut self.archived_images),
+            ("archive_scans", &mut self.archive_scans),
+            ("outdated_manifests", &mut self.outdated_manifests),
+            ("lost_store_answers", &mut self.lost_store_answers),
+            ("repeats_after_expiry", &mut self.repeats_after_expiry),
+            ("queued_labels", &mut self.queued_labels),
+            ("recalled_rows", &mut self.recalled_rows),
+            ("recalled_labels", &mut self.recalled_labels),
+            ("missing_events", &mut self.missing_events),
             ("alterations", &mut self.alterations),
             ("outdated_writes", &mut self.outdated_writes),
             ("compacted_rows", &mut self.compacted_rows),

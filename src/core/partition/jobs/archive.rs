@@ -6,6 +6,7 @@
 //!
 //! Numbered rules are those of `src/docs/internals/protocol.md`.
 
+use embergrid_base::mutant::Mutant;
 use embergrid_types::{Error, Generation, Result, RowVersion};
 
 use super::results::BatchChanges;
@@ -73,6 +74,10 @@ impl WritePath<'_> {
     /// nothing is queued (rule 120).
     fn expire_archived(&self, view: &MapView, mut rows: Vec<Record>) -> Changes {
         let map = view.map.id;
+        if Mutant::ExpiresChangedRows.is_on() {
+            rows = rows.iter().filter_map(|row| self.log.latest_by_key(map, row.key())).collect();
+        }
+
         let mut requests = Changes::new();
         rows.retain(|row| {
             // A write that holds the lock of the key has computed its result from this row.

@@ -8,6 +8,7 @@
 //!
 //! Numbered rules are those of `src/docs/internals/protocol.md`.
 
+use embergrid_base::mutant::Mutant;
 use embergrid_types::{Error, Key, MapId, Result};
 
 use super::results::BatchChanges;
@@ -193,7 +194,8 @@ impl WritePath<'_> {
     pub(super) fn release_row(&self, view: &MapView, key: &[u8], changes: &mut Changes) -> bool {
         let Ok(mut queue) = self.log.label_queue(view.map.id, key) else { return false };
         let requested_until = queue.requested_at.take().map(|time| view.recalled_until(time));
-        if queue.waits(true) || requested_until > Some(self.log.partition_time()) {
+        let is_awaited = queue.waits(true) && !Mutant::ExpiresAwaitedRows.is_on();
+        if is_awaited || requested_until > Some(self.log.partition_time()) {
             return false;
         }
 

@@ -12,7 +12,10 @@
 //!
 //! Numbered rules are those of `src/docs/internals/protocol.md`.
 
-use embergrid_base::row::{MAX_ROW_BYTES, Patch, RowRef, Scalar, label::MAX_CHANGES};
+use embergrid_base::{
+    mutant::Mutant,
+    row::{MAX_ROW_BYTES, Patch, RowRef, Scalar, label::MAX_CHANGES},
+};
 use embergrid_types::{Class, Error, Result};
 
 use super::{
@@ -59,7 +62,7 @@ impl WritePath<'_> {
         }
         let key = op.request.key.packed();
         let mut queue = self.log.label_queue(view.map.id, key)?;
-        if has_row && queue.next_to_apply().is_none() {
+        if has_row && (queue.next_to_apply().is_none() || Mutant::LabelOvertakesQueue.is_on()) {
             return Ok(None);
         }
 

@@ -6,6 +6,7 @@ mod lists;
 mod members;
 mod meters;
 mod registers;
+mod reviewers;
 mod scored;
 mod sellers;
 mod shops;
@@ -126,6 +127,11 @@ pub(crate) fn shops() -> Vec<Client> {
 /// The clients of a run with erasures.
 pub(crate) fn visitors() -> Vec<Client> {
     clients((0..7).map(|_| Box::new(visitors::Visitor::default()) as _).collect())
+}
+
+/// The clients of a run with an archive.
+pub(crate) fn reviewers() -> Vec<Client> {
+    clients((0..5).map(|_| Box::new(reviewers::Reviewer::default()) as _).collect())
 }
 
 /// The clients of a run with changes of a map's definition.

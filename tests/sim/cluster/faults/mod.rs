@@ -57,6 +57,8 @@ impl World {
             self.disturb_purchases(&mut dice)
         } else if self.plan.connectors {
             self.disturb_connectors(&mut dice)
+        } else if self.plan.archive {
+            self.disturb_archive(&mut dice)
         } else {
             None
         };

@@ -20,6 +20,10 @@ use crate::{
 pub(super) fn explained(of: &Timeline, request: &Request, answer: &Answer, entry: &Entry) -> Verdict {
     let before = of.rows.get(&(request.map, request.key.packed().to_vec()));
     let wrong = |what: &str| format!("{what}: {request:?} over {before:?} became {entry:?}");
+    // The oracle of archives judges the queues of labels.
+    if answer.as_ref().is_ok_and(|outcome| outcome.queued) {
+        return ensure(entry.changes.iter().all(is_hidden), || wrong("queued and yet changed"));
+    }
     if stored_events::is_met(of, request) {
         return stored_events::check(of, request, answer, entry).map_err(|broken| wrong(&broken));
     }
@@ -95,6 +99,9 @@ fn may_reject(
         map.map.name == grid::STRICT || map.map.name == readings::MAP && map.rolling.is_none()
     });
     match error.class {
+        Class::Conflict if matches!(request.op, Op::Remove { .. }) && of.is_archived(request.map) => {
+            of.rows.contains_key(&(request.map.queued_labels(), request.key.packed().to_vec()))
+        }
         Class::Conflict => !condition(&request.op, before),
         Class::NotFound => matches!(request.op, Op::Update(_)) && before.is_none(),
         Class::Invalid if matches!(&request.op, Op::Invoke(call) if call.argument == TRAP) => true,
@@ -118,6 +125,7 @@ pub(super) fn spontaneous(of: &Timeline, entry: &Entry) -> Verdict {
             || of.is_backfill(change)
             || super::scores::is_of_job(of, change)
             || super::erasures::is_of_job(&of.view, change)
+            || super::archive::is_of_job(&of.view, change)
             || super::alterations::is_of_job(&of.view, change)
     };
     let expected = match &entry.changes[..] {

@@ -8,7 +8,7 @@ use embergrid_core::{
     partition::{Change, Entry, View, WindowChange},
     store::Record,
 };
-use embergrid_types::{Generation, MapId};
+use embergrid_types::{Generation, Key, KeyRef, MapId};
 
 use super::{Verdict, ensure};
 use crate::{
@@ -54,9 +54,12 @@ impl Ledger {
 
     /// An entry is committed for the first time.
     pub(crate) fn note(&mut self, view: &View, entry: &Entry) -> Verdict {
-        for (map, old, new) in
-            entry.changes.iter().filter_map(Change::row).filter(|(map, ..)| is_visits(view, *map))
-        {
+        // A row that moves between memory and the archive is still the same visit.
+        let changes = entry
+            .changes
+            .iter()
+            .filter(|change| !matches!(change, Change::Expire { .. } | Change::Recall { .. }));
+        for (map, old, new) in changes.filter_map(Change::row).filter(|(map, ..)| is_visits(view, *map)) {
             let [old, new] =
                 [old, new].map(|row| RowRef::trusted(grid::schema(view, map)?, row?.value()).ok());
             let row = old.or(new).unwrap();
@@ -72,6 +75,19 @@ impl Ledger {
             }
         }
         Ok(())
+    }
+
+    /// Whether somebody has asked to erase the card or the device of a visit.
+    pub(super) fn may_erase(&self, id: i64) -> bool {
+        self.visits.get(&id).is_some_and(|entities| self.is_asked(*entities))
+    }
+
+    /// The same for the packed key of a visit, which need not exist.
+    pub(super) fn may_erase_key(&self, key: &[u8]) -> bool {
+        let key = Key::from_packed(key).unwrap();
+        let KeyRef::I64(id) = key.payload() else { panic!("{key} is no visit") };
+        let card = str::from_utf8(key.affinity().unwrap()).unwrap().parse().unwrap();
+        self.may_erase(id) || self.asked.iter().any(|(entity, _)| *entity == ("card", card))
     }
 
     fn is_asked(&self, entities: [Entity; 2]) -> bool {

@@ -67,6 +67,10 @@ impl History {
         self.timelines.get(&self.generation).unwrap_or(&self.empty)
     }
 
+    pub(super) fn generation(&self) -> Generation {
+        self.generation
+    }
+
     pub(crate) fn timelines(&self) -> impl Iterator<Item = &Timeline> {
         self.timelines.values()
     }
@@ -275,6 +279,10 @@ impl Timeline {
         self.view.maps.get(&map).is_some_and(|view| view.map.name == orders::MAP)
     }
 
+    pub(super) fn is_archived(&self, map: MapId) -> bool {
+        self.view.maps.get(&map).is_some_and(|view| view.map.archive.is_some())
+    }
+
     fn is_letters(&self, map: MapId) -> bool {
         self.view.maps.get(&map).is_some_and(|view| view.map.name == readings::LETTERS)
     }
@@ -287,7 +295,8 @@ impl Timeline {
     /// Whether a change gives a row features, and no score.
     pub(super) fn is_backfill(&self, change: &Change) -> bool {
         matches!(change, Change::Scored { map, old, new }
-            if (self.is_payments(*map) || self.is_purchases(*map) || self.is_orders(*map)) && rolling::is_backfill(old, new)
+            if (self.is_payments(*map) || self.is_purchases(*map) || self.is_orders(*map) || self.is_archived(*map))
+                && rolling::is_backfill(old, new)
                 || self.is_pending(*map, old))
     }
 

@@ -3,6 +3,7 @@
 
 pub(crate) mod acknowledged;
 pub(crate) mod alterations;
+pub(crate) mod archive;
 mod backups;
 pub(crate) mod balance;
 mod chain;

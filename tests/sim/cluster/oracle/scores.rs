@@ -53,6 +53,7 @@ pub(super) fn check(of: &Timeline, map: MapId, record: &Record) -> Verdict {
         let lenient = view.bindings.is_empty()
             || [grid::LENIENT, grid::LATER, payments::MAP, purchases::MAP].contains(&view.map.name.as_str())
             || of.is_orders(map)
+            || of.is_archived(map)
             || view.map.name == readings::MAP && view.rolling.is_some();
         return ensure(lenient && score.is_none() && lineage.is_empty(), || "a score from nowhere".into());
     }

@@ -56,6 +56,7 @@ impl Trace {
             | Event::Rollout
             | Event::Update
             | Event::Erase
+            | Event::Archive
             | Event::Alter
             | Event::Produce
             | Event::Backup => {}

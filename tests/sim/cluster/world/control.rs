@@ -166,7 +166,11 @@ impl World {
         }
         let is_hushed = self.ambush_applied(&asked.command);
         let is_lost = !is_known || is_hushed || (!self.is_calm && self.dice.percent(10));
-        if is_lost {
+        if let Asker::Archive(_, tag) = asked.by
+            && !is_lost
+        {
+            self.archive.lake.lock().outcomes.insert(tag, (index, answer.map(drop)));
+        } else if is_lost {
             let delay_us = self.dice.between(300_000, PATIENCE_US);
             self.tell(asked.by, Answer::Unknown, 0, delay_us);
         } else {

@@ -32,8 +32,12 @@ impl World {
         let pause_us = self.dice.between(1_000, 12_000);
         self.after(pause_us, Event::Erase);
         let jobs = self.jobs_on_visits();
-        if !self.is_calm && self.dice.percent(8) {
+
+        if !self.is_calm && self.dice.percent(8) && !self.waits_for_archive(&jobs) {
             self.start_on_visits(&jobs);
+        }
+        if self.plan.archive {
+            self.show_nodes();
         }
         for job in jobs {
             self.note_erased(&job)?;
@@ -50,9 +54,18 @@ impl World {
         })
     }
 
+    /// An erasure of an archive takes long, and no row is recalled meanwhile. So the operator starts few.
+    fn waits_for_archive(&mut self, running: &[Arc<Job>]) -> bool {
+        let is_erasing = running.iter().any(|job| job.is_erasing());
+        self.plan.archive && self.dice.below(if is_erasing { 300 } else { 30 }) > 0
+    }
+
     fn start_on_visits(&mut self, running: &[Arc<Job>]) -> Option<()> {
         let at = clock::elapsed(self.now_us);
-        if self.seed.is_multiple_of(3) && running.iter().all(|job| job.erasure().is_some()) {
+        if self.seed.is_multiple_of(3)
+            && !self.plan.archive
+            && running.iter().all(|job| job.erasure().is_some())
+        {
             let ids =
                 self.view.maps[&grid::map_id(&self.view, visits::MAP)].plans().map(|(id, _)| id).collect();
             let task = match self.seed.is_multiple_of(2) {
@@ -63,7 +76,9 @@ impl World {
             };
             self.order(Command::StartJob(NewJob::new(visits::MAP, task, at)));
         } else if running.len() < 3 {
-            let entities = self.oracles.erasures.visits.values().nth_back(self.dice.below(20) as usize)?;
+            let most_back = if self.plan.archive { self.dice.one_of(&[20, 200]) } else { 20 };
+            let back = self.dice.below(most_back) as usize;
+            let entities = self.oracles.erasures.visits.values().nth_back(back)?;
             let entity @ (kind, value) = self.dice.one_of(entities);
             let mut subjects = Subjects::default();
             subjects
@@ -78,7 +93,7 @@ impl World {
         Some(())
     }
 
-    /// When the purge of an erasure begins, no row and no outbox has its addresses.
+    /// When the purge of an erasure begins, no row, no outbox and no file of an archive has its addresses.
     fn note_erased(&mut self, job: &Job) -> Verdict {
         let Some(request) = job.request_id else { return Ok(()) };
         if job.stage != JobStage::Purge {
@@ -88,6 +103,10 @@ impl World {
         let generations = self.control.latest().generations();
         if self.oracles.erasures.done.insert(request, generations.clone()).is_some() {
             return Ok(());
+        }
+
+        if self.plan.archive {
+            self.check_erased_files()?;
         }
 
         let erased = self.oracles.erasures.erased(&generations);

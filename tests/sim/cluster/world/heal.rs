@@ -11,7 +11,7 @@ use super::{
 use crate::grid;
 
 /// By then, everything is well again.
-const PATIENCE_US: u64 = 60_000_000;
+pub(super) const PATIENCE_US: u64 = 60_000_000;
 
 impl World {
     pub(super) fn heal(&mut self) -> Verdict {
@@ -40,6 +40,8 @@ impl World {
         // A goodbye may have come meanwhile.
         self.get_well()?;
         self.outlast_bad_link()?;
+        self.get_well()?;
+        self.check_archive()?;
         self.get_well()?;
         self.check_retention()?;
         self.check_purged()?;
@@ -143,7 +145,7 @@ impl World {
         if self.lacks_replay() || self.lacks_copies() {
             return Some("the seed or the replay does not end".into());
         }
-        if let Some(lagging) = self.lagging_connector() {
+        if let Some(lagging) = self.lagging_connector().or_else(|| self.lagging_archive()) {
             return Some(lagging);
         }
         if catalog.up().len() < self.members().count() {

@@ -11,6 +11,7 @@ use std::{
 
 use embergrid_catalog::{Command, Job, JobChange, JobPart, JobStage};
 use embergrid_core::{
+    archive::{ArchiveReader, Selection},
     binding::{Compiled, Scores},
     job::{EventPage, EventQuery, Host, HostFuture, Pass, ReadHost, Scratch, WantedRow},
     partition::{Barrier, BarrierPosition, JobBatch, JobWork, MapView, ReplyTo, View, WorkReply},
@@ -25,7 +26,9 @@ use parking_lot::Mutex;
 
 use super::{
     super::{
-        clock, models,
+        clock,
+        lake::Access,
+        models,
         oracle::{Verdict, scores},
     },
     PARTITIONS, World,
@@ -62,6 +65,8 @@ struct Mail {
     own: BTreeMap<PartitionId, Reader>,
     /// The reader and the monotonic clock of each primary.
     primaries: BTreeMap<PartitionId, (Reader, u64)>,
+    /// Its node's access to the archive.
+    archive: Option<Access>,
     last_tag: u64,
     /// The last request, if that is a plain barrier.
     last_barrier: Option<Barrier>,
@@ -127,6 +132,15 @@ impl ReadHost for Mailbox {
             self.0.lock().read(partition, *map, |table| table.find(key.packed()))
         };
         Box::pin(ready(keys.iter().map(read).collect()))
+    }
+
+    fn read_archive<'a>(
+        &'a self,
+        map: &'a Arc<MapView>,
+        selection: Selection,
+    ) -> HostFuture<'a, ArchiveReader> {
+        let access = self.0.lock().archive.clone().expect("only a run with an archive reads one");
+        Box::pin(async move { access.read_archive(map, selection).await })
     }
 
     fn scratch(&self) -> Box<dyn Scratch> {
@@ -197,7 +211,7 @@ impl World {
 
         let has_archive = self.view.maps.get(&job.map).is_some_and(|view| view.map.archive.is_some());
         let joins = |other| {
-            (self.plan.context || self.plan.upstream)
+            (self.plan.context || self.plan.upstream || self.plan.archive)
                 && job.stage.spans_node(has_archive)
                 && job.is_open(other)
                 && self.primary_node(other) == Some(node)
@@ -215,8 +229,9 @@ impl World {
         }
 
         self.scheduled += 1;
-        let host =
-            Arc::new(Mailbox(Mutex::new(Mail { own, last_tag: self.scheduled << 32, ..Mail::default() })));
+        let archive = self.plan.archive.then(|| Access::new(&self.archive.lake, node));
+        let mail = Mail { own, archive, last_tag: self.scheduled << 32, ..Mail::default() };
+        let host = Arc::new(Mailbox(Mutex::new(mail)));
         let least_budget =
             if self.is_calm && (self.plan.context || self.plan.upstream) { CALM_BUDGET } else { 0 };
         let pass = Pass {
@@ -266,9 +281,7 @@ impl World {
     /// None if the pass is dropped: with its process, with its round, or as by a pause.
     fn poll_pass(&mut self, pass: &mut RunningPass) -> Option<Poll<Result<()>>> {
         let (node, incarnation) = pass.process;
-        let is_dropped = !pass.job.is_update()
-            && (!self.is_current(&pass.job)
-                || (!self.is_calm && self.dice.percent(if pass.job.is_rebuild() { 1 } else { 3 })));
+        let is_dropped = !pass.job.is_update() && (!self.is_current(&pass.job) || self.interrupts(&pass.job));
         if is_dropped || self.machine(node).incarnation() != Some(incarnation) {
             return None;
         }
@@ -302,6 +315,17 @@ impl World {
         Some(end)
     }
 
+    /// Whether the storm ends a pass in this turn. Long passes must get through too.
+    fn interrupts(&mut self, job: &Job) -> bool {
+        if self.is_calm {
+            return false;
+        }
+        if self.plan.archive {
+            return self.dice.below(500) == 0;
+        }
+        self.dice.percent(if job.is_rebuild() { 1 } else { 3 })
+    }
+
     /// Shows the oracle of rolling features the rows that a pass reads in this turn, if it has reached a
     /// barrier.
     fn note_read(&mut self, pass: &RunningPass) -> Option<()> {
@@ -333,7 +357,7 @@ impl World {
         Some(machine.process.as_ref()?.now(&machine.clock, now_us))
     }
 
-    fn primary_reader(&mut self, partition: PartitionId) -> Option<(Reader, u64)> {
+    pub(super) fn primary_reader(&mut self, partition: PartitionId) -> Option<(Reader, u64)> {
         let node = self.primary_node(partition)?;
         Some((self.machine(node).process.as_ref()?.reader(partition).ok()?, self.now_at(node)?.mono_us))
     }

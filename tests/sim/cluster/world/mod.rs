@@ -1,6 +1,7 @@
 //! The scheduler: what happens, when, to whom.
 
 mod alterations;
+mod archive;
 mod backfills;
 mod backups;
 mod bad_link;
@@ -58,7 +59,7 @@ use super::{
     subscriber::Subscriber,
     trace::Trace,
 };
-use crate::{dice::Dice, grid, orders, payments, processors, purchases, readings};
+use crate::{dice::Dice, grid, orders, payments, processors, purchases, readings, visits};
 
 pub(super) const PARTITIONS: u16 = 4;
 /// Nodes that the cluster has at most.
@@ -87,6 +88,8 @@ pub(crate) struct Plan {
     pub(crate) context: bool,
     /// An operator erases the entities that the clients write.
     pub(crate) erasures: bool,
+    /// With `erasures`: the map has an archive, and the clients label rows that have left memory.
+    pub(crate) archive: bool,
     /// An operator changes the definition of the map that the clients write.
     pub(crate) alterations: bool,
     /// A source writes a scored map, and two sinks follow it.
@@ -126,6 +129,7 @@ impl Plan {
             rolling: false,
             context: false,
             erasures: false,
+            archive: false,
             alterations: false,
             connectors: false,
             upstream: false,
@@ -144,6 +148,11 @@ impl Plan {
     /// A run with an origin. Its storm is shorter, because its backfills take much of the time.
     pub(crate) fn of_upstream() -> Self {
         Plan { storm_us: 10_000_000, connectors: true, upstream: true, ..Plan::full() }
+    }
+
+    /// A run with an archive.
+    pub(crate) fn with_archive(self) -> Self {
+        Plan { erasures: true, archive: true, ..self }
     }
 
     /// Short enough to be tried at every change.
@@ -169,7 +178,9 @@ impl Plan {
         if self.context {
             text += " --context";
         }
-        if self.erasures {
+        if self.archive {
+            text += " --archive";
+        } else if self.erasures {
             text += " --erasures";
         }
         if self.alterations {
@@ -250,6 +261,7 @@ pub(crate) struct World {
     pub(super) connectors: connectors::Connectors,
     passes: Vec<jobs::RunningPass>,
     backups: backups::Backups,
+    archive: archive::Archive,
     /// The amount that the latest update job adds.
     last_update_step: i64,
     /// Between clients and nodes.
@@ -313,7 +325,11 @@ impl World {
         if plan.rollouts {
             birth.extend(grid::ROLLED_OUT.map(grid::deploy));
         }
-        birth.extend(plan.erasures.then(crate::visits::birth));
+        if plan.archive {
+            birth.extend(visits::archived_birth());
+        } else if plan.erasures {
+            birth.push(visits::birth());
+        }
         birth.extend(plan.alterations.then(crate::tickets::birth).into_iter().flatten());
         birth.extend(plan.processors.then(processors::deploy));
         birth.extend(plan.processors.then(crate::chain::birth).into_iter().flatten());
@@ -323,6 +339,8 @@ impl World {
             (users::meters(), Vec::new())
         } else if plan.processors {
             (users::invokers(), vec![Subscriber::new(LENIENT, PARTITIONS)])
+        } else if plan.archive {
+            (users::reviewers(), Vec::new())
         } else if plan.erasures {
             (users::visitors(), Vec::new())
         } else if plan.alterations {
@@ -387,6 +405,7 @@ impl World {
             connectors: connectors::Connectors::new(setup),
             passes: Vec::new(),
             backups: backups::Backups::default(),
+            archive: archive::Archive::new(Dice::fork(seed, 2 * CHANCES + plan.chance)),
             last_update_step: 0,
             streams: BTreeMap::new(),
             last_stream: 0,
@@ -449,6 +468,9 @@ impl World {
         }
         if self.plan.erasures {
             self.after(600_000, Event::Erase);
+        }
+        if self.plan.archive {
+            self.after(300_000, Event::Archive);
         }
         if self.plan.alterations {
             self.after(600_000, Event::Alter);
@@ -587,6 +609,7 @@ impl World {
             }
             Event::Rollout => return self.roll_out(),
             Event::Erase => return self.run_erasures(),
+            Event::Archive => return self.run_archive(),
             Event::Alter => return self.run_alterations(),
             Event::Backup => return self.run_backups(),
             Event::Update => return self.run_updates(),
@@ -627,7 +650,11 @@ fn node(id: u64, durability: Durability, plan: &Plan) -> Node {
         address: format!("10.0.0.{id}:7700"),
         peer_address: format!("10.0.0.{id}:7701"),
         durability,
-        connectors: if plan.connectors { readings::support() } else { ConnectorSupport::default() },
+        connectors: if plan.connectors || plan.archive {
+            readings::support()
+        } else {
+            ConnectorSupport::default()
+        },
         ..Node::default()
     }
 }

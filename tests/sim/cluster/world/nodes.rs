@@ -23,6 +23,7 @@ use super::{
         process::{Message, Out, Process, Setup},
     },
     PARTITIONS, World,
+    archive::ARCHIVERS,
     connectors::CONNECTORS,
     jobs::JOBS,
 };
@@ -175,6 +176,9 @@ impl World {
             Out::WorkReply(reply_to, reply) if reply_to.connection == JOBS => {
                 self.answer_job(reply_to, reply)
             }
+            Out::WorkReply(reply_to, reply) if reply_to.connection == ARCHIVERS => {
+                self.archive.lake.lock().replies.insert(reply_to.tag, reply);
+            }
             Out::WorkReply(reply_to, reply) => self.answer_call(node, reply_to.tag, reply),
             // The put of a dead letter.
             Out::Reply { reply_to, answer, .. } if reply_to.connection == CONNECTORS => {
@@ -254,6 +258,7 @@ impl World {
             return Ok(());
         }
         self.oracles.erasures.note(&self.view, entry)?;
+        self.note_archived(partition, entry)?;
         self.check_watermarks(partition, entry)?;
         self.check_copies(partition)?;
         for machine in &self.machines {
@@ -435,7 +440,7 @@ impl World {
             }
             Asker::Primaries(_, _, batch) => process.answered(batch, answer, &mut out),
             Asker::Sessions(..) => process.granted(answer, &mut out),
-            Asker::Start(..) | Asker::Connector(_) | Asker::Operator => {}
+            Asker::Start(..) | Asker::Connector(_) | Asker::Archive(..) | Asker::Operator => {}
         }
         self.perform(node, out)
     }

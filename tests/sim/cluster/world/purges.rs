@@ -47,7 +47,8 @@ impl World {
         }
         // A loss may bring a removed row back.
         let intact = (0..PARTITIONS).map(|at| self.oracles.of(PartitionId(at))).filter(|of| !of.is_waived());
-        let is_purged = |map, view| purge.covers(self.plan.keyed.then_some(map), view);
+        // A replaced row stays among the unarchived changes until the archive has it.
+        let is_purged = |map, view| purge.covers(self.plan.keyed.then_some(map), view) && !self.plan.archive;
         let rows: BTreeSet<_> = intact.flat_map(|of| purges::dead_rows(of.timeline(), is_purged)).collect();
         for machine in
             self.machines.iter().filter(|machine| !rows.is_empty() && has_purged(machine, purge.enforced()))
