@@ -49,9 +49,16 @@ pub(crate) fn archived_birth() -> [Command; 2] {
     [define_archived(false), Command::apply_binding(&grid::binding(MAP, "store_unscored"))]
 }
 
-/// Defines the archived map, with the column that is added during a run or without.
-pub(crate) fn define_archived(has_tip: bool) -> Command {
-    let tip = if has_tip { "{ name = 'tip', type = 'i64', nullable = true }," } else { "" };
+/// Defines the archived map, with the column and the copies of features that are added during a run, or without.
+pub(crate) fn define_archived(has_grown: bool) -> Command {
+    // A condition, though always true, keeps a copy from sharing the events of its original.
+    let copy = |name| format!("{{ name = '{name}', agg = 'count', over = '1h', where = 'amount > 0' }},");
+    let added = [
+        "{ name = 'tip', type = 'i64', nullable = true },".to_owned(),
+        copy("card_copy"),
+        copy("device_copy"),
+    ];
+    let [tip, card_copy, device_copy] = if has_grown { added } else { Default::default() };
     let text = format!(
         "[connection.lake]
         type = 'files'
@@ -81,12 +88,14 @@ pub(crate) fn define_archived(has_tip: bool) -> Command {
         features = [
             {{ name = 'card_first', agg = 'first', of = 'address', over = '1h' }},
             {{ name = 'card_count', agg = 'count', over = '1h' }},
+            {card_copy}
         ]
         [[map.{MAP}.context.windows]]
         entity = 'device'
         features = [
             {{ name = 'device_last', agg = 'last', of = 'address', over = '1h' }},
             {{ name = 'device_count', agg = 'count', over = '1h' }},
+            {device_copy}
         ]
         [[map.{MAP}.context.windows]]
         entity = 'shop'
@@ -96,8 +105,8 @@ pub(crate) fn define_archived(has_tip: bool) -> Command {
     Command::Apply(ChangeSet::parse(&[ResourceFile { place: "visits.toml".into(), text }], None).unwrap())
 }
 
-/// Whether the archived map has got its added column.
-pub(crate) fn has_tip(map: &Map) -> bool {
+/// Whether the archived map has got its added columns.
+pub(crate) fn has_grown(map: &Map) -> bool {
     map.schema().unwrap().column("tip").is_some()
 }
 

@@ -116,12 +116,16 @@ fn may_reject(
 pub(super) fn spontaneous(of: &Timeline, entry: &Entry) -> Verdict {
     // The oracles of rolling features and of context judge these.
     let is_upkeep = |change: &Change| {
-        matches!(change, Change::Window { change: WindowChange::Backfill(_) | WindowChange::Drop(_), .. })
-            || matches!(
-                change,
-                Change::Window { change: WindowChange::Events(_) | WindowChange::Restore(_), .. }
-            )
-            || is_hidden(change)
+        matches!(
+            change,
+            Change::Window {
+                change: WindowChange::Backfill(_) | WindowChange::BackfillSection(..) | WindowChange::Drop(_),
+                ..
+            }
+        ) || matches!(
+            change,
+            Change::Window { change: WindowChange::Events(_) | WindowChange::Restore(_), .. }
+        ) || is_hidden(change)
             || of.is_backfill(change)
             || super::scores::is_of_job(of, change)
             || super::erasures::is_of_job(&of.view, change)

@@ -17,10 +17,14 @@ use parking_lot::Mutex;
 
 use super::{
     super::{
+        clock,
         control::{Asked, Asker},
         events::Event,
         lake::{Access, Lake, NodeState, Submitted},
-        oracle::{Verdict, archive::Ledger},
+        oracle::{
+            Verdict,
+            archive::{Bounds, Ledger},
+        },
     },
     PARTITIONS, World,
     heal::PATIENCE_US,
@@ -90,6 +94,10 @@ impl World {
     pub(super) fn run_archive(&mut self) -> Verdict {
         let pause_us = self.dice.between(500, 6_000);
         self.after(pause_us, Event::Archive);
+
+        if self.dice.percent(1) {
+            self.start_backfill();
+        }
 
         self.show_nodes();
         self.place_archivers();
@@ -253,11 +261,15 @@ impl World {
                 self.archive.archivers.last_mut()?.outlives_until_us = Some(self.now_us + for_us);
                 Some(format!("two archivers run for {for_us} us"))
             }
-            22..27 if !visits::has_tip(&self.archived_map().map) => {
+            22..27 if !visits::has_grown(&self.archived_map().map) => {
                 self.order(visits::define_archived(true));
-                Some("the visits get another column".into())
+                Some("the visits get a column, and copies of their counts".into())
             }
-            27..60 if self.archive.scan.is_none() => {
+            27..31 if !self.is_rebuilding() => {
+                self.start_rebuild();
+                Some("the windows of the visits are rebuilt".into())
+            }
+            31..64 if self.archive.scan.is_none() => {
                 let node = self.any_node(dice);
                 self.begin_scan(node)
             }
@@ -331,5 +343,27 @@ impl World {
         self.seen.add(&self.archive.ledger.seen);
         self.seen.add(&self.archive.lake.lock().seen);
         Ok(())
+    }
+
+    /// The live windows count the archived events, with a backfill or a rebuild of the storm or without. A
+    /// last rebuild makes them equal to the archive, whatever was lost or repeated.
+    pub(super) fn check_archived_windows(&mut self) -> Verdict {
+        if !self.plan.archive {
+            return Ok(());
+        }
+        self.check_counts(&self.archive.ledger.logged_counts(&self.oracles))?;
+
+        self.rebuild_at_rest()?;
+        let map = self.archived_map();
+        let files = self.archive.lake.lock().files.clone();
+        let bounds = self.archive.ledger.archived_counts(&map, &files)?;
+        self.check_counts(&bounds).map_err(|broken| format!("after the last rebuild, {broken}"))
+    }
+
+    fn check_counts(&self, bounds: &Bounds) -> Verdict {
+        let primaries: Option<Vec<_>> =
+            (0..PARTITIONS).map(|at| self.primary_core(PartitionId(at))).collect();
+        let primaries = primaries.ok_or("a primary is missing")?;
+        Ledger::check_counts(&self.archived_map(), &primaries, bounds, clock::elapsed(self.now_us))
     }
 }

@@ -10,7 +10,7 @@ use super::{
     super::{clock, events::Event, oracle::Verdict},
     World,
 };
-use crate::{orders, payments, purchases};
+use crate::{orders, payments, purchases, visits};
 
 impl World {
     /// The unfinished backfill.
@@ -31,7 +31,8 @@ impl World {
         if let Ok(map) = catalog.map(orders::MAP) {
             return orders::copies(map) > 0 && !self.is_backfilled(map);
         }
-        catalog.map(purchases::MAP).is_ok_and(|map| map.enrichment.ready < map.level())
+        let name = if self.plan.archive { visits::MAP } else { purchases::MAP };
+        catalog.map(name).is_ok_and(|map| map.enrichment.ready < map.level())
     }
 
     /// Whether a job has filled in all features that were added to a map.
@@ -41,7 +42,7 @@ impl World {
     }
 
     /// Starts a backfill now and then, and whenever one is needed. Some seeds also recompute.
-    fn start_backfill(&mut self) {
+    pub(super) fn start_backfill(&mut self) {
         let is_due = self.backfill_job().is_none()
             && if self.is_calm {
                 self.lacks_replay()
@@ -53,6 +54,8 @@ impl World {
                 purchases::MAP
             } else if self.plan.upstream {
                 orders::MAP
+            } else if self.plan.archive {
+                visits::MAP
             } else {
                 payments::MAP
             };

@@ -46,6 +46,7 @@ impl World {
         self.check_retention()?;
         self.check_purged()?;
         self.check_end()?;
+        self.check_archived_windows()?;
         self.repair_windows()
     }
 
@@ -57,15 +58,20 @@ impl World {
         if !self.plan.context || (self.seen.rebuilt_states > 0 && !has_loss) {
             return Ok(());
         }
+        self.rebuild_at_rest()?;
+        partitions.try_for_each(|partition| {
+            self.oracles.check_rebuilt(&self.cores(partition).ok_or("a replica is missing")?)
+        })
+    }
+
+    /// Starts a rebuild, and waits until it has ended.
+    pub(super) fn rebuild_at_rest(&mut self) -> Verdict {
         let until_us = self.now_us + PATIENCE_US;
         self.start_rebuild();
         while !self.is_rebuilding() && self.now_us < until_us {
             self.step()?;
         }
-        self.get_well()?;
-        partitions.try_for_each(|partition| {
-            self.oracles.check_rebuilt(&self.cores(partition).ok_or("a replica is missing")?)
-        })
+        self.get_well()
     }
 
     /// Until nothing ails.
@@ -101,7 +107,7 @@ impl World {
         Ok(())
     }
 
-    fn primary_core(&self, partition: PartitionId) -> Option<&Core> {
+    pub(super) fn primary_core(&self, partition: PartitionId) -> Option<&Core> {
         let node = self.control.latest().configuration(partition)?.primary_node()?;
         self.machines[node.0 as usize - 1].process.as_ref()?.core(partition)
     }

@@ -48,6 +48,8 @@ pub(super) struct RunningPass {
     partitions: Vec<PartitionId>,
     /// That of its first partition when it began.
     generation: Generation,
+    /// The catalog version under which it runs.
+    version: CatalogVersion,
     process: (NodeId, Incarnation),
     host: Arc<Mailbox>,
     future: Pin<Box<dyn Future<Output = Result<()>>>>,
@@ -247,7 +249,8 @@ impl World {
             budget: self.dice.one_of(&BUDGETS).max(least_budget),
         };
         let future = Box::pin(pass.run(partitions.clone()));
-        self.passes.push(RunningPass { job, partitions, generation, process, host, future });
+        let version = self.view.version;
+        self.passes.push(RunningPass { job, partitions, generation, version, process, host, future });
         Some(())
     }
 
@@ -281,7 +284,7 @@ impl World {
     /// None if the pass is dropped: with its process, with its round, or as by a pause.
     fn poll_pass(&mut self, pass: &mut RunningPass) -> Option<Poll<Result<()>>> {
         let (node, incarnation) = pass.process;
-        let is_dropped = !pass.job.is_update() && (!self.is_current(&pass.job) || self.interrupts(&pass.job));
+        let is_dropped = !pass.job.is_update() && (!self.is_current(&pass.job) || self.interrupts(pass));
         if is_dropped || self.machine(node).incarnation() != Some(incarnation) {
             return None;
         }
@@ -315,15 +318,16 @@ impl World {
         Some(end)
     }
 
-    /// Whether the storm ends a pass in this turn. Long passes must get through too.
-    fn interrupts(&mut self, job: &Job) -> bool {
+    /// Whether a pass ends early in this turn. Long passes must get through too.
+    fn interrupts(&mut self, pass: &RunningPass) -> bool {
         if self.is_calm {
-            return false;
+            // A pass that cannot read the files of a newer schema would start over only after a minute.
+            return self.plan.archive && pass.version < self.view.version;
         }
         if self.plan.archive {
             return self.dice.below(500) == 0;
         }
-        self.dice.percent(if job.is_rebuild() { 1 } else { 3 })
+        self.dice.percent(if pass.job.is_rebuild() { 1 } else { 3 })
     }
 
     /// Shows the oracle of rolling features the rows that a pass reads in this turn, if it has reached a

@@ -1,10 +1,10 @@
 //! An operator rebuilds the live windows of the purchases: now and then during the storm, and after it if it
-//! had none or has lost entries.
+//! had none or has lost entries. The same goes for the visits, if they have an archive.
 
 use embergrid_catalog::{Command, JobTask, NewJob, RebuildScope};
 
 use super::{super::clock, World};
-use crate::{grid, purchases};
+use crate::{grid, purchases, visits};
 
 impl World {
     pub(super) fn is_rebuilding(&self) -> bool {
@@ -24,9 +24,10 @@ impl World {
     }
 
     pub(super) fn start_rebuild(&mut self) {
-        let map = &self.view.maps[&grid::map_id(&self.view, purchases::MAP)];
+        let name = if self.plan.archive { visits::MAP } else { purchases::MAP };
+        let map = &self.view.maps[&grid::map_id(&self.view, name)];
         let scope = RebuildScope::new(map.plans().map(|(id, _)| id).collect(), &[]);
         let task = JobTask::Rebuild { entities: Vec::new(), scope, force: self.dice.percent(80) };
-        self.order(Command::StartJob(NewJob::new(purchases::MAP, task, clock::elapsed(self.now_us))));
+        self.order(Command::StartJob(NewJob::new(name, task, clock::elapsed(self.now_us))));
     }
 }

@@ -1,6 +1,6 @@
 //! The states of the events and the queues of their labels, as the committed log of a partition gives them.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use embergrid_base::row::{RowRef, Scalar};
 use embergrid_core::{
@@ -9,7 +9,7 @@ use embergrid_core::{
 };
 
 use super::{
-    super::{Oracles, Verdict, effects::is_hidden, ensure},
+    super::{Oracles, Verdict, effects::is_hidden, ensure, erasures::Entity},
     is_exact,
 };
 use crate::{
@@ -81,8 +81,25 @@ pub(super) struct Log {
     /// The number of its entries that were followed.
     pub(super) followed: usize,
     pub(super) events: BTreeMap<Vec<u8>, Event>,
-    /// The number of rows that clients have created for each card.
-    pub(super) created: BTreeMap<i64, i64>,
+    /// The rows that clients have created for each card and each device.
+    pub(super) created: BTreeMap<Entity, Vec<Created>>,
+    /// The ids of the events that were ever removed.
+    removed: BTreeSet<i64>,
+}
+
+/// A new row, which may be a repeat.
+pub(super) struct Created {
+    id: i64,
+    pub(super) time: i64,
+}
+
+impl Log {
+    /// The number of an entity's events that nobody has removed, or has asked to erase.
+    pub(super) fn lasting(&self, oracles: &Oracles, entity: Entity) -> usize {
+        let ids = self.created.get(&entity).into_iter().flatten().map(|created| created.id);
+        let lasting = ids.filter(|id| !self.removed.contains(id) && !oracles.erasures.may_erase(*id));
+        BTreeSet::from_iter(lasting).len()
+    }
 }
 
 /// Follows one entry.
@@ -139,7 +156,10 @@ impl Step<'_> {
                 return ensure(!is_awaited, || format!("{state:?} expires while labels wait for it"));
             }
             (Change::Recall { .. }, _) => return self.check_recalled(key, state, present),
-            (_, None) => None,
+            (_, None) => {
+                self.log.removed.insert(state.id);
+                None
+            }
             (_, Some(new)) if old.is_none() => {
                 self.check_created(new)?;
                 self.seen.repeats_after_expiry += u64::from(present.is_some());
@@ -154,6 +174,9 @@ impl Step<'_> {
             }
         };
 
+        if let Some(new) = new {
+            self.check_copy(new)?;
+        }
         if next != present {
             let now_us = self.now_us;
             self.event(key).states.push((now_us, next));
@@ -164,12 +187,29 @@ impl Step<'_> {
     /// A new row counts no more events of its card than clients have written.
     fn check_created(&mut self, new: &Record) -> Verdict {
         let row = row_of(self.map, new);
-        let created = self.log.created.entry(integer(row, "card").unwrap()).or_default();
-        ensure(integer(row, "card_count") <= Some(*created), || {
-            format!("its card has had {created} events")
-        })?;
-        *created += 1;
-        Ok(())
+        let number = |name| integer(row, name).unwrap();
+        for kind in ["card", "device"] {
+            let created = Created { id: number("amount"), time: number("time") };
+            self.log.created.entry((kind, number(kind))).or_default().push(created);
+        }
+
+        let earlier = self.log.created[&("card", number("card"))].len() as i64 - 1;
+        ensure(integer(row, "card_count") <= Some(earlier), || format!("its card has had {earlier} events"))
+    }
+
+    /// The copy of a count equals the served one, if the archive has all events that this has counted.
+    fn check_copy(&mut self, new: &Record) -> Verdict {
+        let row = row_of(self.map, new);
+        let Some(copy) = integer(row, "card_copy") else { return Ok(()) };
+        let card = ("card", integer(row, "card").unwrap());
+
+        let is_whole =
+            self.log.created.get(&card).map(Vec::len) == Some(self.log.lasting(self.oracles, card));
+        if !is_whole || !is_exact(self.oracles, new.key(), integer(row, "amount").unwrap()) {
+            return Ok(());
+        }
+        self.seen.equal_copies += 1;
+        ensure(Some(copy) == integer(row, "card_count"), || format!("the copy differs in {row:?}"))
     }
 
     /// A client's label overtakes no queued one, and a recall applies the first of those.

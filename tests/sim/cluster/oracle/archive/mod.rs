@@ -6,6 +6,7 @@
 //! partition has lost entries, the archive may have those too, and may get a change a second time.
 
 mod log;
+mod windows;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,6 +21,7 @@ use embergrid_core::{
 use embergrid_types::{Generation, Key, MapId, PartitionId};
 
 use self::log::{Event, Log, State, Step, row_of};
+pub(crate) use self::windows::Bounds;
 use super::{Oracles, Timeline, Verdict, ensure, erasures};
 use crate::{cluster::Seen, purchases::label_changes};
 
