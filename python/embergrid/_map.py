@@ -684,7 +684,9 @@ class Map:
 
             payments.query("fraud > :limit AND country IN (:of)", parameters={"limit": 0.9, "of": ["DE"]}).to_pandas()
         """
-        return complete(self._rows.query(where, parameters=parameters, limit=limit, archive=archive, recompute=recompute))
+        return complete(
+            self._rows.query(where, parameters=parameters, limit=limit, archive=archive, recompute=recompute)
+        )
 
     def subscribe(
         self,
