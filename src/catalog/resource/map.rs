@@ -40,7 +40,6 @@ use crate::{
 impl Kind for MapSpec {
     const INFO: KindInfo = KindInfo {
         owns: Some("all its rows"),
-        depends_on: &[ConnectionSpec::KIND],
         ..KindInfo::new(
             "To view a map, you need any grant on it, and `read` to see its expressions. To apply or delete \
              it, you need `admin`. Applying also requires `read` if the map has expressions or gains \
@@ -198,7 +197,7 @@ impl Kind for MapSpec {
     }
 
     /// These checks come last, so that one set can retire a lookup and make a label of the column that it has
-    /// copied.
+    /// copied, or create a map together with the connection of its archive.
     fn finish(catalog: &mut Catalog, name: &str) -> Result<()> {
         maps::check(catalog, name)?;
 

@@ -31,7 +31,7 @@ const MANIFESTS: &str = "_manifests";
 /// The version of the manifest's format, and of the hidden columns of the files.
 const FORMAT: u32 = 1;
 
-/// The size of the largest manifest that is read. It has room for about half a million files.
+/// The size of the largest manifest that is read. It can list about half a million files.
 const MAX_MANIFEST_BYTES: u64 = 256 << 20;
 
 /// How often a listing is repeated when its latest manifest is deleted before it can be read.

@@ -198,6 +198,8 @@ fn requests() -> Vec<(Effect, &'static str, Value)> {
         (Rejected, "ResumeConnector", connector()),
         (Rejected, "RetryConnector", connector()),
         (Rejected, "ResetConnector", json!({ "connector": "nobody", "to": "latest" })),
+        // It changes no definition, and this map has no archive.
+        (Rejected, "FlushArchive", json!({ "map": "pay" })),
         // These concern no map.
         (Free, "ListQueries", none()),
         (Rejected, "CancelQuery", json!({ "query": "00000000000000ff" })),

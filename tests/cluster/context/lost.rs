@@ -97,7 +97,15 @@ async fn a_lost_partition_gives_nulls_and_gets_its_events_after_a_reset() {
     // The reply to this write waits a whole deadline for its delivery.
     client.create_map("payments", Some(&edited("deadline_ms = 60000", "deadline_ms = 1"))).await.unwrap();
     assert!(map.put(2, &row(lost_merchant, payer)).await.unwrap().missed);
-    assert_eq!((missed_reads(&cluster, "merchant").await, undelivered(&cluster).await), (1, 1));
+    assert_eq!(missed_reads(&cluster, "merchant").await, 1);
+
+    // The event for the payer, whose partition is up, may take longer than that deadline too.
+    soon(async {
+        while undelivered(&cluster).await != 1 {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    })
+    .await;
     client.call(ResetLost::default()).await.unwrap();
     cluster.wait_until_healthy().await;
     payments.check_count(lost_merchant, "seen_1d", 1).await;

@@ -217,7 +217,7 @@ fn what_is_queued_is_bounded() {
         assert!(map.update("a1", update)[0].starts_with("not_found"), "{update}");
     }
 
-    // A repeat takes no room.
+    // A repeat does not lengthen the queue.
     for loss in (0..32).flat_map(|loss| [loss, loss]) {
         assert_queued(&map.update("a1", &format!("SET loss = {loss}")));
     }
