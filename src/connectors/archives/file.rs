@@ -82,7 +82,13 @@ fn used_after_error() -> Error {
 pub(super) struct ParquetReader {
     store: ParquetStore,
     /// `None` at the end, and after an error.
-    next_batch: Option<JoinHandle<Result<(Decoding, Vec<Image>)>>>,
+    next_batch: Option<JoinHandle<Result<Decoded>>>,
+}
+
+/// A batch, and the decoder that goes on after it.
+struct Decoded {
+    decoding: Decoding,
+    images: Vec<Image>,
 }
 
 struct Decoding {
@@ -124,7 +130,7 @@ impl ParquetReader {
     }
 
     fn decode_ahead(&mut self, mut decoding: Decoding) {
-        let decode = move || decoding.next_images().map(|images| (decoding, images));
+        let decode = move || decoding.next_images().map(|images| Decoded { decoding, images });
         self.next_batch = Some(self.store.runtime.spawn_blocking(decode));
     }
 }
@@ -133,7 +139,7 @@ impl FileReader for ParquetReader {
     fn next(&mut self) -> HostFuture<'_, Option<Vec<Image>>> {
         Box::pin(async move {
             let next_batch = self.next_batch.take().ok_or_else(used_after_error)?;
-            let (decoding, images) = match next_batch.await {
+            let Decoded { decoding, images } = match next_batch.await {
                 Ok(decoded) => decoded?,
                 Err(error) if error.is_panic() => return Err(Error::internal("its decoder has panicked")),
                 Err(_) => return Err(Error::shutting_down()),

@@ -50,8 +50,13 @@ pub(super) struct ParquetStore {
     pub(super) files: Store,
     directory: Arc<str>,
     pub(super) runtime: Handle,
-    /// The manifest that was last read, with its file. It spares most reads the download and the parsing.
-    cached: Arc<Mutex<Option<(Object, Arc<Manifest>)>>>,
+    /// The manifest that was last read. It spares most reads the download and the parsing.
+    cached: Arc<Mutex<Option<CachedManifest>>>,
+}
+
+struct CachedManifest {
+    object: Object,
+    manifest: Arc<Manifest>,
 }
 
 impl ParquetStore {
@@ -115,10 +120,10 @@ impl ParquetStore {
     async fn read_manifest(&self, number: u64) -> Result<Arc<Manifest>> {
         let path = self.manifest_path(number);
         let object = self.files.find(&path).await?.ok_or_else(|| Error::not_found(path.clone()))?;
-        if let Some((cached, manifest)) = &*self.cached.lock()
-            && *cached == object
+        if let Some(cached) = &*self.cached.lock()
+            && cached.object == object
         {
-            return Ok(manifest.clone());
+            return Ok(cached.manifest.clone());
         }
 
         let damaged = |why: String| {
@@ -136,7 +141,7 @@ impl ParquetStore {
         }
 
         let manifest = Arc::new(manifest);
-        *self.cached.lock() = Some((object, manifest.clone()));
+        *self.cached.lock() = Some(CachedManifest { object, manifest: manifest.clone() });
         Ok(manifest)
     }
 
