@@ -494,7 +494,11 @@ class AsyncMap:
 
     async def _has_archive(self) -> bool:
         native = await self._open()
-        await self._session.run(native.refresh())
+        try:
+            await self._session.run(native.refresh())
+        except InvalidError:
+            # A plain map has no columns to describe, and no archive.
+            return False
         return native.has_archive()
 
     async def _start_archive(

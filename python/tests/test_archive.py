@@ -54,6 +54,16 @@ def test_old_rows_leave_memory_for_files_that_other_libraries_read(orders, tmp_p
     assert changes.select("id", "is_fraud").rows() == [(9, True)]
 
 
+def test_duckdb_has_the_whole_history_with_the_labels_of_recalled_rows(grid, name, orders):
+    orders.flush_archive()
+    orders.update_all(pd.DataFrame({"id": [1], "is_fraud": [True]}))
+    orders.recall()
+
+    statement = f"SELECT id, is_fraud, tags FROM {name} ORDER BY id"
+    assert grid.duckdb().execute(statement).fetchall() == [(1, True, ["new", "é"]), (2, None, None), (9, None, [])]
+    assert grid.duckdb(archive=False).execute(f"SELECT count(*) FROM {name} WHERE id = 2").fetchall() == [(0,)]
+
+
 def test_a_file_is_given_up(orders, tmp_path):
     orders.flush_archive()
     [file] = tmp_path.glob("orders/events/*-01/*.parquet")
